@@ -1,9 +1,9 @@
-//! Durations as people read them.
+//! Human-readable durations.
 
 use std::time::Duration;
 
-/// A duration in its two largest units, rounded down: `3d 2h`, `21h 46m`, `1m 5s`, `29.8s`,
-/// `250ms`. A second unit of zero is left out.
+/// Formats a duration in its two largest units, rounded down: `3d 2h`, `21h 46m`, `1m 5s`, `29.8s`,
+/// `250ms`. The smaller unit is omitted if it is zero.
 pub(crate) fn for_people(time: Duration) -> String {
     let (seconds, milliseconds) = (time.as_secs(), time.subsec_millis());
     let (large, small) = match seconds {

@@ -41,7 +41,8 @@ const TABLE: &str = fencelock::PostgresBackend::TABLE;
 #[cfg(not(feature = "postgres"))]
 const TABLE: &str = "";
 
-/// The text of an error of the library, with what only this command knows about its cause.
+/// Adds context that only the CLI has to a library error: the password file in use, or the
+/// statement that creates a missing table.
 pub(crate) fn explain(text: &str, cause: Option<BackendErrorCause>) -> String {
     match (cause, PasswordFile::opened()) {
         (Some(BackendErrorCause::Credentials), Some(file)) => {

@@ -1,8 +1,7 @@
-//! What the command tells on standard error: errors, the library's warnings, and the steps of
-//! `--verbose`.
+//! Output on standard error: errors, the library's warnings, and the steps of `--verbose`.
 //!
-//! Once this process holds a lock, a thread writes the lines, because a slow reader must not hold
-//! up the renewal.
+//! Once this process holds a lock, a background thread writes the lines, so that a slow reader of
+//! standard error cannot delay renewals.
 
 use std::fmt::{self, Display};
 use std::io::{self, Write as _};
@@ -15,14 +14,14 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
-/// How many lines wait for the reader. Further ones are lost.
+/// The capacity of the queue of unwritten lines. Further lines are dropped.
 const MAX_WAITING: usize = 1000;
 
-/// The fields of the library's warnings about a lost lock, an overdue job and a time zone. The
-/// command reports these in its own words.
+/// The fields that identify the library's warnings about a lost lock, an overdue job and a time
+/// zone. These events are suppressed, because the CLI prints its own messages for them.
 const REPORTED_FIELDS: [&str; 3] = ["held", "running", "zone"];
 
-/// The queue of the thread, once there was a line.
+/// The queue of the writer thread. Both are created for the first queued line.
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
 
 static MAY_WAIT: AtomicBool = AtomicBool::new(true);
@@ -42,12 +41,12 @@ pub(crate) fn is_verbose() -> bool {
     LevelFilter::current() >= LevelFilter::INFO
 }
 
-/// Tells a step under `--verbose`.
+/// Logs a step, which only `--verbose` shows.
 pub(crate) fn step(text: &impl Display) {
     tracing::info!(target: "fencelock", "{text}");
 }
 
-/// From now on, [`say`] does not wait for the reader.
+/// Makes all later calls of [`say`] non-blocking.
 pub(crate) fn stop_waiting() {
     MAY_WAIT.store(false, Ordering::Relaxed);
 }
@@ -71,7 +70,7 @@ pub(crate) fn say(text: &impl Display) {
     let _ = queue.try_send(Item::Line(text.to_string()));
 }
 
-/// Prints a line after all earlier ones, and waits for the reader.
+/// Prints a line after all earlier ones, and blocks until it is written.
 pub(crate) fn print_error(text: &impl Display) {
     flush();
     write(text);
@@ -86,8 +85,8 @@ pub(crate) fn flush() {
     }
 }
 
-/// In one write, because the command shares standard error. If that is closed, the line is lost:
-/// `eprintln!` would panic.
+/// Writes a line with a single call, so that it does not interleave with the command's output.
+/// Unlike `eprintln!`, this does not panic if standard error is closed.
 fn write(text: &impl Display) {
     let _ = io::stderr().write_all(format!("fencelock: {text}\n").as_bytes());
 }
@@ -101,7 +100,7 @@ impl Subscriber for Printer {
         event.target() == "fencelock"
             && *event.level() <= self.0
             && !REPORTED_FIELDS.iter().any(is_reported)
-            // Cron sends a mail for each output, and a slow store is no failure.
+            // Latency warnings need `--verbose`: they are not failures, and cron mails all output.
             && (self.0 >= LevelFilter::INFO || event.fields().field("latency").is_none())
     }
 

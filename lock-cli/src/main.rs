@@ -53,7 +53,8 @@ fn main() -> ExitCode {
     };
     log::flush();
     ExitCode::from(result.unwrap_or_else(|failure| {
-        // With `--busy-code 0`, a busy lock is no error. Cron sends a mail for each output.
+        // With `--busy-code 0`, a busy lock is not an error. Stay silent, because cron mails all
+        // output.
         if failure.code != 0 || log::is_verbose() {
             print_error(&failure);
         }
@@ -61,7 +62,7 @@ fn main() -> ExitCode {
     }))
 }
 
-/// Runs this process as a child of `run`, if its arguments say so.
+/// Runs the enforcer or the starter, if the arguments name one of these internal subcommands.
 fn internal() -> Option<Result<u8, Failure>> {
     #[cfg(unix)]
     if let Ok(internal) = <args::Internal as clap::Parser>::try_parse() {
@@ -120,7 +121,7 @@ fn block_on<T>(task: impl Future<Output = Result<T, Failure>>) -> Result<T, Fail
         .build()
         .map_err(|error| Failure::system("start a runtime", &error))?;
     let result = runtime.block_on(task);
-    // Does not wait for a password file that cannot be read now, such as a pipe without a writer.
+    // Do not wait for a blocked read of the password file, such as a pipe without a writer.
     runtime.shutdown_background();
     result
 }

@@ -1,4 +1,4 @@
-//! `fencelock check`: whether locks work on the store, and what to do if they do not.
+//! `fencelock check`: tests whether locks work on the store, and suggests fixes.
 
 use fencelock::BackendError;
 use fencelock::backend::Finding;
@@ -13,7 +13,7 @@ use crate::store::{Connecting, open};
 pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
     let findings = match open(&check.store, Connecting::Later).await {
         Ok(store) => store.check(&check.store.prefix).await?,
-        // Such as a directory that cannot be opened.
+        // Report this as a finding too. An example is a directory that cannot be opened.
         Err(failure) if failure.code == exit::UNAVAILABLE => {
             let error = BackendError::permanent(failure.message).with_cause(failure.cause);
             vec![Finding::not_connected(&error)]
@@ -30,7 +30,7 @@ pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
     Ok(if has_failed { exit::UNAVAILABLE } else { 0 })
 }
 
-/// A line for each finding and for its advice. The servers of a quorum have headings.
+/// Formats each finding and its advice as lines. Each server of a quorum gets a heading.
 fn as_text(findings: &[Finding]) -> Vec<String> {
     let (mut lines, mut member) = (Vec::new(), None);
     for finding in findings {

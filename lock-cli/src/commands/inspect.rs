@@ -44,9 +44,9 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     local::name_directory(args)?;
     let report = Report::read(&store, key.clone()).await;
     let report = report.map_err(|error| match error.kind() {
-        // The message of a conflict only names the value.
+        // A conflict error only describes the stored value, so add the context.
         BackendErrorKind::Conflict => Failure::usage(format!(
-            "the key {key} holds {error}, which is no lock: check --key and --prefix"
+            "the key {key} holds {error}, which is not a lock: check --key and --prefix"
         )),
         _ => error.into(),
     })?;
@@ -107,7 +107,7 @@ pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// The text, and how many locks were found.
+/// Returns the output and the number of locks found.
 async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
     let store = connect_to_one(&list.store).await?;
     local::name_directory(&list.store)?;
@@ -123,7 +123,7 @@ async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
     Ok((lines.collect(), locks.len()))
 }
 
-/// The text, and how many locks were found.
+/// Returns the output and the number of locks found.
 async fn list_as_table(list: &List) -> Result<(String, usize), Failure> {
     let store = open(&list.store, Connecting::ToLook).await?;
     local::name_directory(&list.store)?;
@@ -154,7 +154,7 @@ pub(crate) fn print_line(line: &str) -> Result<(), Failure> {
     print(&format!("{line}\n")).map_err(|error| cannot_print(&error))
 }
 
-/// Returns `false` if the reader wants no more lines, such as `head`.
+/// Prints `text`. Returns `false` if the reader has closed the pipe, as `head` does.
 pub(super) fn print_lines(text: &str) -> Result<bool, Failure> {
     match print(text) {
         Ok(()) => Ok(true),
@@ -170,8 +170,8 @@ fn print(text: &str) -> io::Result<()> {
     output.flush()
 }
 
-/// JSON allows control and direction characters beyond ASCII, with which a label could control a
-/// terminal. This escapes the same ones as [`Quoted`], in JSON's notation.
+/// Escapes the same characters as [`Quoted`], in JSON notation. JSON allows unescaped non-ASCII
+/// control and bidirectional characters, with which a label could manipulate a terminal.
 fn escaped(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

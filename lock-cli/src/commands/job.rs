@@ -1,4 +1,4 @@
-//! What `status --all` says about the scheduled job of a lock.
+//! The part of `status --all` that describes a lock's scheduled job.
 
 use fencelock::backend::kit::Quoted;
 use fencelock::{DistributedLock, JobRun, JobState, LockError, LockKey, Locks};
@@ -11,17 +11,19 @@ use crate::log;
 const SEPARATORS: [char; 2] = [':', '/'];
 const MAX_PREFIXES: usize = 4;
 
-/// The notes about a job. Most locks have none.
+/// The stored state of a job. It is empty for most locks.
 #[derive(Default)]
 pub(crate) struct Job {
-    /// Those of `--once-per`, oldest first.
+    /// The runs of a `--once-per` job, oldest first.
     runs: Vec<JobRun>,
-    /// The job of `--every` is done, and only keeps the lock.
+    /// Whether an `--every` job has finished, and its lock is only kept for the rest of the
+    /// interval.
     is_only_kept: bool,
 }
 
 impl Job {
-    /// An error is no failure of the command: a user may have the permission for the lock alone.
+    /// Reads the state. An error is only logged, because the user may have permission to read the
+    /// lock but not the job's notes.
     pub(crate) async fn read(lock: &DistributedLock) -> Self {
         let read = async {
             let (runs, is_only_kept) = (lock.job_runs().await?, lock.is_only_kept().await?);
@@ -29,13 +31,14 @@ impl Job {
         };
         read.await.unwrap_or_else(|error| {
             let cause = Failure::from(error);
-            log::say(&format_args!("the runs of a job are unknown: {cause}"));
+            log::say(&format_args!("cannot read the job's runs: {cause}"));
             Self::default()
         })
     }
 
-    /// If `key` has no runs, looks for them under its other prefixes, and names the right options.
-    /// The keys of the notes depend on where the prefix ends, but `list` prints whole keys.
+    /// If `key` has no runs, tries other ways to split it into prefix and name, and prints the
+    /// options that find the job. The keys of a job's notes depend on that split, but `list` prints
+    /// whole keys.
     pub(crate) async fn suggest_prefix(&self, locks: &Locks, key: &LockKey) {
         if !self.runs.is_empty() || self.is_only_kept {
             return;

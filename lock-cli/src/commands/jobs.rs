@@ -1,4 +1,4 @@
-//! `fencelock jobs`: how the scheduled jobs have ended, and whether one is overdue.
+//! `fencelock jobs`: the latest results of scheduled jobs, and whether a job is overdue.
 
 use std::time::{Duration, SystemTime};
 
@@ -20,7 +20,7 @@ use crate::log::print_error;
 use crate::options::args::Jobs;
 use crate::store::{Connecting, local, open};
 
-/// How many jobs are read at the same time. Each takes about a dozen requests.
+/// How many jobs are read concurrently. Each takes about a dozen requests.
 const AT_ONCE: usize = 32;
 
 const HEADINGS: [&str; 9] = [
@@ -35,7 +35,7 @@ const HEADINGS: [&str; 9] = [
     "LAST FAILURE",
 ];
 
-/// A job of which the store knows a call.
+/// A job with at least one recorded event.
 struct Row {
     key: LockKey,
     latest: JobEvent,
@@ -74,7 +74,7 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
     for row in rows.iter().filter(|row| row.is_overdue(args.max_age)) {
         let why = match &row.history.last_success {
             Some(success) => format!("its last success was {}", ago(success)),
-            None => "the store knows of no success".to_owned(),
+            None => "no success is recorded".to_owned(),
         };
         print_error(&format_args!("the job {} is overdue: {why}", row.key));
         is_overdue = true;
@@ -97,7 +97,7 @@ async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
 
 fn lock_of(store: &Store, key: &LockKey) -> DistributedLock {
     let lock = store.locks().with_prefix(key.prefix()).lock(key.name());
-    // The ttl only has to allow this timeout, because nothing is locked.
+    // Nothing is locked, so the ttl only needs to be long enough to allow this timeout.
     lock.with_ttl(MAX_TTL).with_op_timeout(OPERATOR_TIMEOUT)
 }
 
@@ -260,7 +260,7 @@ fn since_1970(event: &JobEvent) -> Duration {
     time.unwrap_or_default()
 }
 
-/// Zero if the clock of the job's machine is ahead of ours.
+/// The time since `event`, or zero if the clock of the job's machine is ahead of ours.
 #[allow(
     clippy::disallowed_methods,
     reason = "it is compared with another machine's wall clock"

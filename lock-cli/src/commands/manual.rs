@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::options::args::Arguments;
 
 pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
-    // Not into standard output, because `generate` panics if that is closed.
+    // Use a buffer, because `generate` panics if standard output is closed.
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Arguments::command(), "fencelock", &mut script);
     printed(io::stdout().write_all(&script))
@@ -19,10 +19,10 @@ pub(crate) fn completions(shell: Shell) -> Result<u8, Failure> {
 pub(crate) fn man(directory: Option<&Path>) -> Result<u8, Failure> {
     let command = Arguments::command().disable_help_subcommand(true);
     let command = for_man(command).mut_subcommands(|task| {
-        // The usual synopsis has neither `--` nor the values of options.
+        // The default synopsis omits `--` and the values of options.
         let usage = task.clone().render_usage().to_string();
         let usage = usage.replacen("Usage:", "fencelock", 1);
-        // An option that `-h` leaves out would have no text.
+        // Otherwise an option that `-h` hides would have no description on the page.
         let task = task.mut_args(|option| option.hide_short_help(false));
         for_man(task).override_usage(usage)
     });
@@ -36,8 +36,8 @@ pub(crate) fn man(directory: Option<&Path>) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// Joins the lines of each paragraph, because `man` breaks them at another width. Lines that are
-/// indented further, or have columns, stay.
+/// Joins the lines of each paragraph, because `man` wraps them at its own width. Lines that are
+/// indented further, or have columns, are not joined.
 fn for_man(command: Command) -> Command {
     let Some(help) = command.get_after_long_help().map(ToString::to_string) else {
         return command;
@@ -58,7 +58,7 @@ fn for_man(command: Command) -> Command {
     command.after_long_help(text)
 }
 
-/// A reader that has had enough, such as `head`, is no error.
+/// Converts the result of a write to an exit code. A closed pipe, as with `head`, is not an error.
 fn printed(result: io::Result<()>) -> Result<u8, Failure> {
     match result {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {

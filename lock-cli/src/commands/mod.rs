@@ -1,5 +1,5 @@
-//! The subcommands. `run` also has `lead`, and `inspect` has `status` and `list`, which print with
-//! `report`, `job` and `table`. `manual` has the completions and the manual pages.
+//! The subcommands. `run` also implements `lead`. `inspect` implements `status` and `list`, whose
+//! output `report`, `job` and `table` format. `manual` generates completions and manual pages.
 
 pub(crate) mod check;
 pub(crate) mod init;

@@ -62,8 +62,8 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     print_line(&format!("ended {blocker}")).map(|()| 0)
 }
 
-/// A holder sets a missing entry again while a majority confirms its lock. So the entries are
-/// deleted at the same time, and only if a majority can be reached.
+/// Releases the lock on a quorum. The holder restores a missing entry as long as a majority
+/// confirms its lock. So the entries are deleted concurrently, and only if a majority is reachable.
 async fn release_at_quorum(
     servers: Vec<Server>,
     key: &LockKey,
@@ -89,7 +89,7 @@ async fn release_at_quorum(
         print_error(&Failure::from(error));
     }
     if answers.len() < majority {
-        let message = format!("the lock may still be held: too few of {count} servers answered");
+        let message = format!("the lock may still be held: too few of {count} servers responded");
         return Err(conflict.unwrap_or_else(|| Failure::new(exit::UNAVAILABLE, message)));
     }
     let outcome = outcome_at_quorum(&answers, majority);
@@ -99,8 +99,9 @@ async fn release_at_quorum(
     conflict.map_or(Ok(0), Err)
 }
 
-/// Names the holder that had most entries, unless others have kept a majority. Its remaining time
-/// is that of its longest entry.
+/// Combines the servers' outcomes. Reports the holder with the most deleted entries as released,
+/// unless a majority of the servers kept their entries. The remaining time is that of the holder's
+/// longest entry.
 fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome {
     let (mut ended, mut kept) = (Vec::new(), Vec::new());
     for answer in answers {
@@ -117,7 +118,7 @@ fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome 
         };
         all.iter().max_by_key(rank).map(|it| Holder::clone(it))
     };
-    // The servers' tokens have nothing to do with each other.
+    // Report no fencing token, because each server has an independent counter.
     match most_frequent(&ended).filter(|_| kept.len() < majority) {
         Some(holder) => ForceOutcome::Released(ForcedHolders::new(vec![holder], 0, None)),
         None => most_frequent(&kept).map_or(ForceOutcome::Free, |holder| {
@@ -126,7 +127,8 @@ fn outcome_at_quorum(answers: &[ForceOutcome], majority: usize) -> ForceOutcome 
     }
 }
 
-/// Asks all servers at the same time. Returns their answers, and adds the failures to `errors`.
+/// Sends a request to all servers concurrently. Returns the responses, and appends the failures to
+/// `errors`.
 async fn ask_all<T: Send + 'static, F>(
     servers: Vec<Server>,
     ask: impl Fn(Server) -> F,
@@ -147,8 +149,8 @@ async fn force(
     condition: ForceCondition,
 ) -> Result<ForceOutcome, BackendError> {
     let outcome = force_lock(&server, &key, &condition).await?;
-    // The note that the lock was only kept goes too, so that the next job can write its own. It is
-    // only for `status --all`, and the user may lack the right to it.
+    // Also delete the `kept` note, so that the next job can write its own. Ignore errors: only
+    // `status --all` reads the note, and the user may lack the permission to delete it.
     if let (ForceOutcome::Released(_), Some(note)) = (&outcome, key.__helper("kept")) {
         let _ = server.force_release(&note).await;
     }
@@ -173,7 +175,7 @@ async fn force_lock(
     }))
 }
 
-/// Whether some holders may not match. A store need not support that.
+/// Whether the release is restricted by a label or a token. Not every store supports that.
 const fn is_selective(condition: &ForceCondition) -> bool {
     condition.label.is_some() || condition.token.is_some()
 }
@@ -182,23 +184,24 @@ fn is_conflict(error: &BackendError) -> bool {
     error.kind() == BackendErrorKind::Conflict
 }
 
-/// The message of a conflict only names the value, so it becomes a sentence.
+/// Converts a store error. A conflict error only describes the stored value, so this adds the
+/// context and advice.
 fn failure(key: &LockKey, error: BackendError) -> Failure {
     if !is_conflict(&error) {
         return error.into();
     }
     let insisting = if error.known_cause() == Some(BackendErrorCause::Data) {
-        ". If it is a lock all the same, add --delete-data"
+        ". If it really is a lock, add --delete-data"
     } else {
         ""
     };
     Failure::usage(format!(
-        "the key {key} holds {error}, which was taken for data and not deleted: \
+        "the key {key} holds {error}, which looks like application data and was not deleted: \
          check --key and --prefix{insisting}"
     ))
 }
 
-/// Fails if no holder has matched.
+/// Prints the outcome, or returns an error if no holder matched.
 fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
     let forced = match outcome {
         ForceOutcome::Free => return print_line("it was free"),

@@ -1,4 +1,4 @@
-//! All that is known of one lock, as `status --all` prints it.
+//! The full state of one lock, as `status --all` prints it.
 
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -12,7 +12,7 @@ use crate::duration::for_people;
 /// The year 10000, which RFC 3339 cannot express.
 const END_OF_DATES: Duration = Duration::from_secs(253_402_300_800);
 
-/// One lock at one instant.
+/// A snapshot of one lock.
 pub(crate) struct Report {
     pub(crate) key: LockKey,
     /// The oldest holder comes first.
@@ -47,7 +47,7 @@ impl Report {
         Some(total(waiters.len(), self.details.more_waiters))
     }
 
-    /// The report for people. Scripts may rely on its first word: `free` or `held`.
+    /// The human-readable report. Scripts may rely on its first word: `free` or `held`.
     pub(crate) fn lines(&self) -> Vec<String> {
         let LockDetails {
             holders,
@@ -156,7 +156,7 @@ impl Report {
 }
 
 /// The state of a lock as a JSON object. A free lock has no label, remaining time and token. The
-/// number of further holders, and a blocker, are there only if there are any.
+/// fields `others` and `blocker` are omitted unless they apply.
 pub(crate) fn as_json(key: &LockKey, holder: Option<&Holder>) -> Value {
     let remaining = holder.and_then(|holder| holder.remaining);
     let mut json = json!({
@@ -178,7 +178,7 @@ pub(crate) fn as_json(key: &LockKey, holder: Option<&Holder>) -> Value {
     json
 }
 
-/// The label in quotes, or what stands in for it.
+/// The label in quotes, or a placeholder if there is none.
 pub(crate) fn name(holder: &Holder) -> String {
     match (&holder.label, holder.blocker()) {
         (Some(label), _) => Quoted(label).to_string(),

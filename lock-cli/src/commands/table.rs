@@ -16,7 +16,7 @@ use crate::duration::for_people;
 use crate::failure::Failure;
 use crate::log::print_error;
 
-/// How many locks are read at the same time.
+/// How many locks are read concurrently.
 const AT_ONCE: usize = 64;
 
 /// How long a server of a quorum may take to list its locks.
@@ -30,7 +30,7 @@ type Column = (&'static str, fn(&Report, &HolderDetails) -> String);
 /// The heading of each column, and its text for one holder of a lock. A column without any text is
 /// left out.
 const COLUMNS: &[Column] = &[
-    // Apart, as the options --prefix and --key need them.
+    // Two columns, so that the user can copy them into --prefix and --key.
     ("PREFIX", |lock, _| match lock.key.prefix() {
         "" => String::new(),
         prefix => Quoted(prefix).to_string(),
@@ -56,7 +56,7 @@ const COLUMNS: &[Column] = &[
     }),
 ];
 
-/// The keys of the locks with `prefix`, sorted. Each server names at most `at_most`.
+/// The keys of the locks with `prefix`, sorted. Each server returns at most `at_most`.
 pub(crate) async fn keys(
     store: &Store,
     prefix: &str,
@@ -77,7 +77,7 @@ pub(crate) async fn keys(
 
 /// The keys that `list` finds on the servers of `store`, sorted.
 ///
-/// A lock of a quorum has an entry in every majority, so the other servers may fail.
+/// A held lock has an entry on at least one server of every majority, so a minority may fail.
 pub(super) async fn keys_of_majority<F>(
     store: &Store,
     list: impl Fn(Arc<dyn ForceRelease>) -> F,
@@ -96,7 +96,7 @@ where
     for member in members {
         let keys = list(member);
         lists.spawn(async move {
-            let silent = |_| BackendError::transient("a server has not listed its locks in time");
+            let silent = |_| BackendError::transient("a server timed out while listing its locks");
             timeout(limit, keys).await.map_err(silent)?
         });
     }
@@ -131,9 +131,9 @@ pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Fai
         let reports: JoinSet<_> = keys.iter().map(read).collect();
         for (report, key) in reports.join_all().await {
             match report {
-                // The key has got another value since it was listed.
+                // The key was overwritten with application data after it was listed.
                 Err(error) if error.kind() == BackendErrorKind::Conflict => {}
-                // The servers that are down decide whether this lock is held.
+                // Whether this lock is held depends on servers that are down.
                 Err(error) if is_quorum => {
                     print_error(&format_args!("the table leaves out {key}: {error}"));
                 }

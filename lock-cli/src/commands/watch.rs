@@ -12,7 +12,7 @@ use crate::failure::Failure;
 use crate::options::args::Watch;
 use crate::store::Store;
 
-/// The pauses between two readings of the lock, unless a wake-up comes.
+/// The bounds of the polling interval. A wake-up triggers a read immediately.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 
@@ -21,7 +21,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 enum State {
     Free,
     Held {
-        /// `None` if there are others: each renewal can change which of the holders is named.
+        /// `None` if the lock has several holders, because each renewal can change which of them
+        /// the store reports.
         label: Option<String>,
         token: Option<FencingToken>,
         others: u32,
@@ -29,8 +30,8 @@ enum State {
     Unknown(String),
 }
 
-/// Prints the state of the lock now and when it changes, with the seconds since the start.
-/// Returns only if that fails.
+/// Prints the state of the lock now and when it changes, with the seconds since the start. Returns
+/// only on an error.
 pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
     let lock = &watch.lock;
     let store = Store::connect(&lock.store).await?;
@@ -83,8 +84,9 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
     }
 }
 
-/// Waits for a wake-up or for `pause`, and returns the next pause. The reading after a wake-up
-/// often comes before the next grant, which sends no wake-up. So further ones follow soon.
+/// Waits for a wake-up or for `pause`, and returns the next polling interval. The read after a
+/// wake-up often precedes the next grant, which sends no wake-up. So polling restarts at the
+/// shortest interval and backs off.
 async fn wait(wakeup: &mut dyn Wakeup, pause: Duration) -> Duration {
     match timeout(pause, wakeup.notified()).await {
         Ok(()) => SHORTEST_PAUSE,

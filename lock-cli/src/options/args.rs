@@ -17,32 +17,36 @@ use crate::options::times;
 #[command(
     name = "fencelock",
     version,
-    about = "Runs a command while it holds a distributed lock, and ends the command in time if the lock is lost",
+    about = "Runs a command while it holds a distributed lock, and terminates the command if the lock is lost",
     after_help = "`fencelock --help` has examples, and the URLs of all stores.",
-    after_long_help = format!("{}\n\n{}", help::EXAMPLES, help::URLS)
+    after_long_help = format!("{}\n\n{}\n\n{}", help::EXAMPLES, help::URLS, help::USAGE_NOTES)
 )]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) task: Task,
 
-    /// Tell each step on standard error
+    /// Log each step to standard error
     #[arg(short, long, global = true, display_order = 100)]
     pub(crate) verbose: bool,
 }
 
 impl Arguments {
-    /// The definition for parsing. Its `run --help` has one line for each option and a summary,
-    /// because the manual page has the rest. `run -h` has only the usual options.
+    /// The definition that parses the command line. It shortens `run --help` and `status --help`,
+    /// because the manual pages have the details. `run -h` shows only the common options.
     pub(crate) fn parser() -> Command {
         let command = Self::command();
         if std::env::args_os().any(|argument| argument == "-h") {
             return command;
         }
         command.mut_subcommands(|task| {
+            if task.get_name() == "status" {
+                return task.after_long_help(help::STATUS);
+            }
             if task.get_name() != "run" {
                 return task;
             }
-            let (summary, reference) = (help::RUN_SUMMARY, help::RUN_VARIABLES_AND_CODES);
+            let summary = help::RUN_SUMMARY;
+            let reference = help::RUN_VARIABLES_AND_CODES;
             task.mut_args(|option| option.long_help(None).hide_short_help(false))
                 .after_long_help(None)
                 .after_help(format!("{summary}\n\n{reference}"))
@@ -55,48 +59,51 @@ pub(crate) enum Task {
     /// Run a command while holding a lock
     #[command(after_long_help = format!("{}\n\n{}", help::RUN_DETAILS, help::RUN_VARIABLES_AND_CODES))]
     Run(Run),
-    /// Leader election: run a command on one machine at a time, and again after a loss
+    /// Leader election: run a command on one machine at a time, with failover
     #[command(after_long_help = help::LEAD)]
     Lead(Lead),
-    /// Print the live candidates of an election that use --listed, and mark the leader
+    /// List the live candidates that were started with --listed, and mark the leader
+    #[command(after_long_help = help::CANDIDATES)]
     Candidates(Candidates),
     /// Print the state of a lock: `free`, or `held` with label, remaining time and fencing token
-    #[command(after_long_help = help::STATUS)]
+    #[command(after_long_help = format!("{}\n\n{}\n\n{}", help::STATUS, help::LOCK_JSON, help::STATUS_ALL_JSON))]
     Status(Status),
-    /// Print the state of a lock now and when it changes, until interrupted
+    /// Print the state of a lock and each change of it, until interrupted
+    #[command(after_long_help = format!("{}\n\n{}", help::WATCH, help::LOCK_JSON))]
     Watch(Watch),
     /// Print the locks that are held, with label, remaining time and fencing token
+    #[command(after_long_help = help::LOCK_JSON)]
     List(List),
-    /// Print how the jobs of --once-per have ended, and whether one is overdue
+    /// Print the latest results of --once-per jobs, and whether a job is overdue
     #[command(after_long_help = help::JOBS)]
     Jobs(Jobs),
-    /// Take a lock from its holder, for operators: needs --force
+    /// Release another client's lock, for operators: requires --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
-    /// Check the connection, the permissions and the store's settings, and say what to do
+    /// Check the connection, the permissions and the store's settings, and suggest fixes
     #[command(after_long_help = help::CHECK)]
     Check(Check),
-    /// Create what the store needs: a table, its migration, or a collection
+    /// Create or migrate the table or collection that the store needs
     #[command(after_long_help = help::INIT)]
     Init(StoreArgs),
-    /// Print the script with which a shell completes commands and options
+    /// Print a shell completion script
     #[command(after_long_help = help::COMPLETIONS)]
     Completions { shell: clap_complete::Shell },
     /// Print the manual page, or write the pages of all commands into a directory
     Man {
-        /// Such as /usr/local/share/man/man1
+        /// The output directory, such as /usr/local/share/man/man1
         directory: Option<PathBuf>,
     },
 }
 
-/// The child processes of `run`. They are no [`Task`], so that no help, suggestion or completion
-/// names them.
+/// The child processes of `run`. They are not variants of [`Task`], so that they do not appear in
+/// the help, in suggestions or in completions.
 #[cfg(unix)]
 #[derive(Debug, Parser)]
 pub(crate) enum Internal {
-    /// Ends the command in time.
+    /// Runs the enforcer, which terminates the command before the lock's deadline.
     Enforce(Enforce),
-    /// Becomes the command.
+    /// Runs the starter, which replaces itself with the command.
     Start(Start),
 }
 
@@ -105,15 +112,15 @@ pub(crate) struct Status {
     #[command(flatten)]
     pub(crate) lock: LockArgs,
 
-    /// Print each holder and since when it holds, the waiters, and the last runs of a job
+    /// Print all holders with their ages, the waiters, and the latest runs of a job
     #[arg(short, long)]
     pub(crate) all: bool,
 
-    /// Print a JSON object
+    /// Print a JSON object. The manual page lists its fields
     #[arg(long)]
     pub(crate) json: bool,
 
-    /// The exit code if the lock is held. A free lock has the exit code 0
+    /// The exit code if the lock is held. If it is free, the exit code is 0
     #[arg(long, value_name = "CODE", default_value_t = 0)]
     pub(crate) busy_code: u8,
 }
@@ -143,9 +150,9 @@ pub(crate) struct List {
     #[command(flatten)]
     pub(crate) store: StoreArgs,
 
-    /// Print a table for people: each holder, how long it has held its lock, and the waiters
+    /// Print a table with each holder, how long it has held its lock, and the waiters
     ///
-    /// A ? stands for what the store does not know.
+    /// A ? marks a value that the store does not know.
     #[arg(long, conflicts_with = "json")]
     pub(crate) table: bool,
 
@@ -156,7 +163,7 @@ pub(crate) struct List {
 
 #[derive(Debug, Args)]
 pub(crate) struct Jobs {
-    /// The name of one job. Default: all jobs of the prefix
+    /// The name of one job. Default: all jobs with the prefix
     #[arg(short, long, value_name = "KEY")]
     pub(crate) key: Option<String>,
 
@@ -191,11 +198,11 @@ pub(crate) struct Release {
     #[command(flatten)]
     pub(crate) lock: LockArgs,
 
-    /// Confirms that the lock is taken from its holder
+    /// Confirm that you want to take the lock away from its holder
     #[arg(long, required = true)]
     force: bool,
 
-    /// End only the holders with exactly this label, such as one holder of a semaphore
+    /// Remove only the holders with exactly this label, such as one holder of a semaphore
     #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
     pub(crate) label: Option<String>,
 
@@ -207,7 +214,7 @@ pub(crate) struct Release {
     #[arg(long)]
     pub(crate) delete_data: bool,
 
-    /// Also end a transaction that has checked the lock and blocks it, and roll it back
+    /// Also terminate and roll back a transaction that has checked the lock and blocks it
     #[arg(long)]
     pub(crate) end_transaction: bool,
 }
@@ -223,7 +230,7 @@ pub(crate) struct Enforce {
     #[arg(long)]
     pub(crate) margin: u64,
 
-    /// The process of `fencelock run`
+    /// The PID of `fencelock run`
     #[arg(long, default_value_t = 0)]
     pub(crate) parent: i32,
 }
@@ -258,7 +265,7 @@ mod tests {
             (read("../src/guide/leader-election.md"), 1),
             (read("../src/guide/operations.md"), 2),
         ] {
-            // In Markdown, commands stand in a block, or between backticks. `#` starts a comment.
+            // In Markdown, commands are in a code block or between backticks. `#` starts a comment.
             let parts = text.lines().flat_map(|line| line.split(['`', '#']));
             let commands = parts.map(str::trim).filter(|part| {
                 part.starts_with("fencelock ") && part.contains(" --key ")

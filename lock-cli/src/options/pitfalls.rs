@@ -1,4 +1,4 @@
-//! Arguments that most likely mean something else than was intended: warnings, and suggestions.
+//! Warnings and suggestions for arguments that are probably mistakes.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory as _};
@@ -6,7 +6,8 @@ use clap::{ArgMatches, CommandFactory as _};
 use crate::log;
 use crate::options::args::Arguments;
 
-/// Warns even with `--busy-code 0`: such a job would otherwise go wrong in silence.
+/// Warns about a suspicious time zone or key. It does so even with `--busy-code 0`, because the job
+/// would otherwise misbehave silently.
 pub(crate) fn warn(matches: &ArgMatches) {
     let Some((_, task)) = matches.subcommand() else {
         return;
@@ -27,7 +28,7 @@ pub(crate) fn warn(matches: &ArgMatches) {
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {
             log::say(&format_args!(
-                "warning: {key:?} has a line end or a byte order mark, \
+                "warning: {key:?} has a trailing newline or a byte order mark, \
                  so it names another lock than the text without it"
             ));
         }
@@ -59,7 +60,8 @@ pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// clap repeats a wrong argument, and a URL in the wrong place may have a password.
+/// Prints a usage error, but hides an argument that looks like a URL. clap would echo that
+/// argument, including its password.
 pub(crate) fn print_without_secrets(error: &clap::Error) -> std::io::Result<()> {
     use std::io::Write as _;
     let secret = error.context().find_map(|(_, value)| match value {
@@ -75,7 +77,7 @@ pub(crate) fn print_without_secrets(error: &clap::Error) -> std::io::Result<()> 
     match secret {
         Some(_) => writeln!(
             std::io::stderr(),
-            "error: an argument in the wrong place looks like a URL: write --url before it"
+            "error: an unexpected argument looks like a URL: put --url before it"
         ),
         None => error.print(),
     }

@@ -12,7 +12,7 @@ use crate::options::times;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("period").args(["once_per", "every", "leave_to_expire"]))]
 pub(crate) struct Run {
-    /// The name of the lock. Several `--key` take all of these locks or none
+    /// The name of the lock. Repeat --key to acquire several locks, all or none
     #[arg(short, long = "key", value_name = "KEY", required = true)]
     pub(crate) keys: Vec<String>,
 
@@ -30,31 +30,32 @@ pub(crate) struct Run {
     #[arg(short = 'n', long = "try", conflicts_with = "wait")]
     pub(crate) one_attempt: bool,
 
-    /// Take a read-write lock as a reader
+    /// Acquire a read-write lock as a reader
     ///
-    /// Any number of commands with --shared run together, but never with one without it.
+    /// Any number of commands with --shared can run concurrently, but never with a command that
+    /// holds the lock exclusively.
     #[arg(short, long, conflicts_with_all = ["at_most", "period"])]
     pub(crate) shared: bool,
 
-    /// Take one of N permits of a semaphore
+    /// Acquire one of the N permits of a semaphore
     ///
-    /// Use the same N for all of them, because the smallest one applies. With --every, N commands
-    /// can succeed in that time.
+    /// Use the same N everywhere, because the smallest one applies. With --every, N commands can
+    /// succeed in each interval.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     #[arg(visible_alias = "permits")]
     pub(crate) at_most: Option<u32>,
 
-    /// Succeed once for each minute, hour, day, week or month, or each 15m or 6h
+    /// Allow one success per minute, hour, day, week or month, or per 15m or 6h
     ///
-    /// Minutes must divide an hour, and hours a day. On all machines together: see
-    /// "Scheduled jobs" below.
+    /// A number of minutes must divide an hour, and a number of hours must divide a day. The limit
+    /// applies across all machines: see "Scheduled jobs" below.
     #[arg(long, value_name = "PERIOD", value_parser = times::PerParser)]
     #[arg(conflicts_with = "at_most", hide_possible_values = true)]
     pub(crate) once_per: Option<Per>,
 
     /// The time zone of --once-per, such as Europe/Berlin
     ///
-    /// Default: that of CRON_TZ, of TZ, or of the system.
+    /// Default: CRON_TZ, then TZ, then the system's time zone.
     #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
     #[arg(
         long,
@@ -66,20 +67,20 @@ pub(crate) struct Run {
 
     /// Start the job of --once-per at most N times in each period, 1 to 100
     ///
-    /// On all machines together. A run counts even if its machine dies, but not if fencelock gets a
-    /// signal that stops it. At the limit, the exit code is 80. Not supported on a quorum.
+    /// The limit applies across all machines. A run counts even if its machine dies, but not if you
+    /// stop fencelock with a signal. At the limit, the exit code is 80. Not supported on a quorum.
     #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
     #[arg(long, value_name = "N", requires = "once_per")]
     pub(crate) max_starts: Option<u32>,
 
-    /// Succeed at most once in this time, such as 1h or 7days
+    /// Allow at most one success in this interval, such as 1h or 7days
     ///
-    /// On all machines together. If the command succeeds, the lock stays busy until 99 % of this
-    /// time has passed since the start. For a job that cron starts, use --once-per.
+    /// The limit applies across all machines. If the command succeeds, the lock stays busy until
+    /// 99 % of the interval has passed since the start. For a job that cron starts, use --once-per.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) every: Option<Duration>,
 
-    /// The same as --every with the time of --ttl
+    /// The same as --every, with --ttl as the interval
     #[arg(long, hide_short_help = true)]
     pub(crate) leave_to_expire: bool,
 
@@ -96,7 +97,7 @@ pub(crate) struct Run {
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::BUSY)]
     pub(crate) busy_code: u8,
 
-    /// The exit code if the period of --once-per is done. Default: that of --busy-code
+    /// The exit code if the job of --once-per has already succeeded. Default: --busy-code
     #[arg(conflicts_with_all = ["every", "leave_to_expire", "shared", "at_most"])]
     #[arg(
         long,
@@ -106,7 +107,7 @@ pub(crate) struct Run {
     )]
     pub(crate) done_code: Option<u8>,
 
-    /// Whether the command starts again after a loss of the lock.
+    /// Whether this is `lead`, which restarts the command after it regains a lost lock.
     #[arg(skip)]
     pub(crate) leads: bool,
 
@@ -123,12 +124,12 @@ pub(crate) struct Lead {
     #[command(flatten)]
     hold: Hold,
 
-    /// Appear in `fencelock candidates`, also as a standby. That costs one more lock
+    /// List this process in `fencelock candidates`, even as a standby. Uses one more lock
     #[arg(long)]
     listed: bool,
 }
 
-/// A leader runs under its lock, for which it waits as long as it takes.
+/// `lead` is `run` with an unlimited wait.
 impl From<Lead> for Run {
     fn from(Lead { lock, hold, listed }: Lead) -> Self {
         Self {
@@ -158,39 +159,42 @@ impl From<Lead> for Run {
 pub(crate) struct Hold {
     /// How long the lock lasts without renewal, 1s to 24h
     ///
-    /// If this machine dies, others wait for this long.
+    /// If this machine dies, other clients wait up to this long for the lock.
     #[arg(long, value_name = "TIME", default_value = "30s", value_parser = times::ttl)]
     pub(crate) ttl: Duration,
 
-    /// How long the command has after SIGTERM if the lock cannot be renewed
+    /// How long the command has to exit after SIGTERM if the lock cannot be renewed
     ///
-    /// It gets the signal this long before the lock's deadline. Default: a third of the ttl, at
-    /// most 10s. The processes that a command leaves running get this long to finish, too.
+    /// The command gets SIGTERM this long before the lock's deadline. Default: a third of the ttl,
+    /// at most 10s. Background processes that the command leaves running also get this long to
+    /// finish. Once SIGTERM is sent, the lock counts as lost, even if a later renewal succeeds.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
-    /// How long an attempt, a renewal or a release may take, for a high-latency store
+    /// A fixed timeout for each attempt, renewal and release, for a high-latency store
     ///
     /// At most (ttl - grace) / 4. Default: a fifth of the ttl, at most 2s. With the default,
     /// renewals get about a fifth of the ttl, at most 10s, and so do attempts while the store is
-    /// slow.
+    /// slow, except with --try or --wait 0.
     #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
     pub(crate) op_timeout: Option<Duration>,
 
-    /// End the command when it has held the lock for this long
+    /// Terminate the command when it has held the lock for this long
     ///
-    /// As if the lock were lost. It gets SIGTERM one grace earlier.
+    /// The command is treated as if it had lost the lock. It gets SIGTERM --grace before this
+    /// limit.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) hold_at_most: Option<Duration>,
 
     /// Forward signals to the command only, and not to its child processes
     ///
-    /// For a worker that finishes its running jobs after SIGTERM. If the lock is lost, all of them
-    /// are ended.
+    /// Use this for a worker that finishes its running jobs after SIGTERM. If the lock is lost, all
+    /// processes are still terminated. In a systemd service, also set KillMode=mixed, because
+    /// systemd signals all processes by default.
     #[arg(long, hide_short_help = true)]
     pub(crate) signal_command_only: bool,
 
-    /// What others see of this holder, at most 128 bytes. Default: host:pid
+    /// The name that other clients see for this holder, at most 128 bytes. Default: host:pid
     #[arg(long, value_name = "TEXT")]
     pub(crate) label: Option<String>,
 
@@ -200,7 +204,7 @@ pub(crate) struct Hold {
 }
 
 impl Run {
-    /// The time of `--every` or `--leave-to-expire`.
+    /// The interval of `--every` or `--leave-to-expire`.
     pub(crate) fn interval(&self) -> Option<Duration> {
         self.every.or(self.leave_to_expire.then_some(self.hold.ttl))
     }
@@ -221,8 +225,8 @@ impl Hold {
         self.grace.unwrap_or(third.min(Duration::from_secs(10)))
     }
 
-    /// Two requests over a dead connection, and one over the next, must end before the command gets
-    /// SIGTERM.
+    /// The upper limit of `--op-timeout`. Two requests on a dead connection and one on its
+    /// replacement must fit into the time before the command gets SIGTERM.
     pub(crate) fn longest_op_timeout(&self) -> Duration {
         times::divide(self.ttl.saturating_sub(self.grace()), 4)
     }

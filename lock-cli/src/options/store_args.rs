@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 
-/// The lock, and the store that has it.
+/// A lock and its store.
 #[derive(Debug, Args)]
 pub(crate) struct LockArgs {
     /// The name of the lock
@@ -19,7 +19,7 @@ pub(crate) struct LockArgs {
 /// The store, and the prefix of its locks.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// The prefix of the key. Use the one that the services with the same lock use
+    /// The prefix of the key. It must match that of the services that share the lock
     #[arg(
         short,
         long,
@@ -41,21 +41,21 @@ pub(crate) struct StoreArgs {
     )]
     pub(crate) url: Vec<String>,
 
-    /// Use locks of this user on this machine, which need no server
+    /// Use this user's locks on this machine, which need no server
     ///
-    /// Not with --url, and LOCK_URL is ignored. `fencelock --help` says where they are. A pause
+    /// Conflicts with --url, and ignores LOCK_URL. `fencelock --help` names the directory. A pause
     /// longer than the ttl, as when a laptop sleeps, kills the command: use a longer --ttl there.
     #[arg(long)]
     pub(crate) local: bool,
 
-    /// A file with the password
+    /// Read the password from this file
     ///
-    /// It is read again for each connection. The user is in the URL, or on a line before the
-    /// password.
+    /// The file is read again for each connection, so the password can be rotated. Put the user
+    /// name in the URL, or on the line before the password. Trailing empty lines are ignored.
     #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE", value_hint = clap::ValueHint::FilePath)]
     password_file: Option<OsString>,
 
-    /// For servers that allow no TIME in scripts: see `fencelock --help`
+    /// For servers that do not allow TIME in scripts: see `fencelock --help`
     #[arg(long, hide_short_help = true)]
     pub(crate) without_server_clock: bool,
 
@@ -63,7 +63,7 @@ pub(crate) struct StoreArgs {
     #[arg(long, hide_short_help = true)]
     pub(crate) without_wakeups: bool,
 
-    /// The PostgreSQL server itself, if --url leads to a pooler: see `fencelock --help`
+    /// A direct URL of the PostgreSQL server, if --url points to a pooler: see `fencelock --help`
     #[arg(
         long,
         value_name = "URL",
@@ -75,7 +75,7 @@ pub(crate) struct StoreArgs {
 }
 
 impl StoreArgs {
-    /// An empty variable counts as unset.
+    /// The path of `--password-file`. An empty `LOCK_PASSWORD_FILE` counts as unset.
     pub(crate) fn password_file(&self) -> Option<PathBuf> {
         self.password_file
             .as_ref()

@@ -1,4 +1,4 @@
-//! Reads durations and periods as people type them.
+//! Parses the durations and periods of the command line.
 
 use std::ffi::OsStr;
 use std::time::Duration;
@@ -13,11 +13,11 @@ use crate::duration::for_people;
 use crate::log;
 
 const EXAMPLES: &str =
-    "write seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
+    "use seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
 
 const WORDS: [&str; 5] = ["minute", "hour", "day", "week", "month"];
 
-/// A number alone is seconds, as for flock.
+/// Parses a duration. A number without a unit means seconds, as in flock(1).
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
@@ -25,7 +25,7 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
     let time = parse_without_overflow(&format!("{text}{unit}"));
     if time.is_ok() && text.contains('M') {
         log::say(&format_args!(
-            "warning: in {text}, M means months: write m for minutes, or months to say so"
+            "warning: in {text}, M means months: use m for minutes, or spell out months"
         ));
     }
     if let Ok(time) = time
@@ -38,18 +38,18 @@ pub(crate) fn duration(text: &str) -> Result<Duration, String> {
         ));
     }
     time.map_err(|error| match error {
-        DurationError::NumberOverflow => "this time is too long".to_owned(),
+        DurationError::NumberOverflow => "this duration is too long".to_owned(),
         _ => EXAMPLES.to_owned(),
     })
 }
 
-/// humantime joins the digits around a space, so that `1 30m` is 130 minutes.
+/// Whether a number contains a space. humantime ignores it, so `1 30m` means 130 minutes.
 fn has_space_in_number(text: &str) -> bool {
     let mut numbers = text.split(char::is_alphabetic);
     numbers.any(|number| number.trim().contains(char::is_whitespace))
 }
 
-/// humantime panics if the parts add up to exactly 2^64 s.
+/// Checks the sum of the parts first, because humantime panics if it is exactly 2^64 s.
 fn parse_without_overflow(whole: &str) -> Result<Duration, DurationError> {
     let (mut text, mut sum) = (whole, Duration::ZERO);
     loop {
@@ -68,10 +68,10 @@ pub(crate) fn wait(text: &str) -> Result<Duration, String> {
     if text.trim().eq_ignore_ascii_case("forever") {
         return Ok(Duration::MAX);
     }
-    duration(text).map_err(|advice| format!("{advice}; or write forever"))
+    duration(text).map_err(|advice| format!("{advice}; or use forever"))
 }
 
-/// A ttl that leaves time to end a command.
+/// Parses a ttl, which must be long enough to terminate a command before the deadline.
 pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     let ttl = duration(text)?;
     if ttl < Duration::from_secs(1) || ttl > fencelock::MAX_TTL {
@@ -80,7 +80,7 @@ pub(crate) fn ttl(text: &str) -> Result<Duration, String> {
     Ok(ttl)
 }
 
-/// Reads a period. It lists the words for completions.
+/// Parses the period of `--once-per`, and offers the period names to shell completion.
 #[derive(Clone)]
 pub(crate) struct PerParser;
 

@@ -11,7 +11,8 @@ use crate::failure::Failure;
 use crate::log::print_error;
 use crate::options::store_args::StoreArgs;
 
-/// Refuses `--local` beside `--url`. clap's own rule for conflicts would also count `LOCK_URL`.
+/// Rejects `--local` together with `--url`. clap's own rule for conflicts would also count
+/// `LOCK_URL`.
 pub(crate) fn refuse_url(matches: &ArgMatches) -> Result<(), clap::Error> {
     let has_both = matches.subcommand().is_some_and(|(_, task)| {
         matches!(task.try_get_one("local"), Ok(Some(true)))
@@ -32,7 +33,7 @@ pub(crate) fn url() -> Result<String, Failure> {
     Ok(format!("file://{}", path.replace("%2F", "/")))
 }
 
-/// Says where the locks of `--local` are, because another user sees other ones.
+/// Prints the directory of `--local`, because each user has a different one.
 pub(crate) fn name_directory(args: &StoreArgs) -> Result<(), Failure> {
     if args.local {
         print_error(&format_args!("the locks are in {}", directory()?.display()));
@@ -40,7 +41,7 @@ pub(crate) fn name_directory(args: &StoreArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Finds the directory, and creates it if it is missing. `HOME` and other variables do not count,
+/// Finds the directory, and creates it if it is missing. `HOME` and other variables are ignored,
 /// because they differ between cron, sudo and a shell.
 #[cfg(unix)]
 fn directory() -> Result<PathBuf, Failure> {
@@ -66,6 +67,6 @@ fn directory() -> Result<PathBuf, Failure> {
 
 fn unusable(why: &str) -> Failure {
     Failure::usage(format!(
-        "{why}: in place of --local, name a directory with --url file:///directory"
+        "{why}: instead of --local, specify a directory with --url file:///directory"
     ))
 }

@@ -17,11 +17,11 @@ use crate::failure::Failure;
 use crate::log;
 use crate::options::store_args::StoreArgs;
 
-/// How often connecting starts again while it gets no answer, and after which time.
+/// The maximum number of hedged connection attempts, and the delay before each further one.
 const MAX_ATTEMPTS: usize = 3;
 const HEDGE_AFTER: Duration = Duration::from_secs(3);
 
-/// How long [`Connecting::NowOrLater`] tries it now.
+/// How long [`Connecting::NowOrLater`] tries to connect before it falls back to connecting lazily.
 const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// A store, and the locks in it.
@@ -34,11 +34,11 @@ pub(crate) struct Store {
 #[derive(Clone, Copy)]
 pub(crate) enum Connecting {
     Now,
-    /// Now, unless that would create a directory.
+    /// Immediately, unless that would create a directory. For commands that only inspect the store.
     ToLook,
-    /// If the store is not there yet, at its first call.
+    /// Immediately if the store is reachable, and otherwise on the first request.
     NowOrLater,
-    /// At the store's first call.
+    /// On the first request.
     Later,
 }
 
@@ -59,10 +59,10 @@ pub(crate) async fn members(args: &StoreArgs) -> Result<Vec<Arc<dyn ForceRelease
     Ok(open(args, Connecting::ToLook).await?.members())
 }
 
-/// Connects to the only store of a command.
+/// Connects to a single store. Fails if the arguments name a quorum.
 pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRelease>, Failure> {
     let several =
-        || Failure::usage("this command asks one server: repeat it with --url for each of them");
+        || Failure::usage("this command queries only one server: run it once for each --url");
     if !args.local && Connector::from_urls(&args.url).url_count() > 1 {
         return Err(several());
     }
@@ -90,7 +90,8 @@ async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store,
         return Ok(connector.connect_lazy()?);
     }
     if connector.url_count() > 1 {
-        // Without a majority, the command's own request reports what each store has answered.
+        // If no majority is reachable, connect lazily. The subcommand's own request then reports
+        // each store's error.
         if let Connecting::Now | Connecting::ToLook = when
             && let Ok(store) = connector.clone().connect().await
         {
@@ -123,7 +124,7 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
         ));
     }
     let mut connector = Connector::from_urls(urls).for_several_processes();
-    // The variables for a server do not concern --local.
+    // `--local` ignores the server settings, which may come from environment variables.
     if let Some(path) = args.password_file().filter(|_| !args.local) {
         let file = PasswordFile::open(path).await;
         let file = file.map_err(|error| Failure::usage(error.to_string()))?;

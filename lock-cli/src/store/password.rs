@@ -11,13 +11,13 @@ use fencelock::backend::kit::read_credentials_file;
 /// User and password.
 pub(crate) type Credentials = (String, String);
 
-/// The file of this process, once it was read.
+/// The password file of this process. It is set after the first read.
 static OPENED: OnceLock<PasswordFile> = OnceLock::new();
 
 /// Whether the password that was read last ends in white space, which an editor does not show.
 static ENDS_IN_SPACE: AtomicBool = AtomicBool::new(false);
 
-/// It is read again for each connection.
+/// A password file, which is read again for each connection.
 #[derive(Clone)]
 pub(crate) struct PasswordFile {
     pub(crate) path: PathBuf,
@@ -38,7 +38,7 @@ impl PasswordFile {
         Ok(file.install())
     }
 
-    /// Makes this the file of the process.
+    /// Registers this as the password file of the process.
     pub(crate) fn install(self) -> &'static Self {
         OPENED.get_or_init(|| self)
     }
@@ -47,7 +47,8 @@ impl PasswordFile {
         OPENED.get()
     }
 
-    /// What may explain why a store has refused the password.
+    /// A hint for an authentication error: the file's path, and whether the password ends in a
+    /// space.
     pub(crate) fn describe(&self) -> String {
         let space = match ENDS_IN_SPACE.load(Ordering::Relaxed) {
             true => ", and ends in a space",
@@ -69,8 +70,8 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
     let failed = |why: &dyn Display| {
         let mut file = file.to_string_lossy();
         if file.contains("://") {
-            // It may contain the password itself.
-            file = "a URL in place of a file".into();
+            // Do not print the URL, because it may contain the password.
+            file = "a URL (expected a file path)".into();
         }
         io::Error::other(format!("cannot read a password from {file}: {why}"))
     };
@@ -80,16 +81,16 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
     Ok((user, password))
 }
 
-/// User and password, on a line each. One line is the password of the URL's user. Blank lines at
-/// the end do not count. Other spaces, and quotes, are a part of the password.
+/// Parses a user name and a password on separate lines, or a single line with the password of the
+/// URL's user. Trailing blank lines are ignored. Other spaces and quotes are part of the password.
 fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
-    let text = decode(bytes).ok_or("it is no text: save it as UTF-8")?;
+    let text = decode(bytes).ok_or("the file is not valid text: save it as UTF-8")?;
     let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(str::to_owned);
     let first = lines.next().unwrap_or_default();
     match lines.find(|line| !line.trim().is_empty()) {
         Some(password) => Ok((first, password)),
-        None if first.is_empty() => Err("it has none"),
+        None if first.is_empty() => Err("the file is empty"),
         None => Ok((String::new(), first)),
     }
 }
@@ -122,7 +123,7 @@ mod tests {
         assert_eq!(parse(b"pass word "), pair("", "pass word "));
         assert_eq!(parse(b"password\n"), pair("", "password"));
         assert_eq!(parse(b"user\r\npassword\r\n"), pair("user", "password"));
-        assert_eq!(parse(b""), Err("it has none"));
+        assert_eq!(parse(b""), Err("the file is empty"));
         assert_eq!(parse(b"user\rpassword\r"), pair("user", "password"));
         for file in [
             "word\n\n",
@@ -134,7 +135,7 @@ mod tests {
             assert_eq!(parse(file.as_bytes()), pair("", "word"), "{file:?}");
         }
         assert_eq!(parse(b"user\r\r\nword\n\n"), pair("user", "word"));
-        assert_eq!(parse(b"\n\n"), Err("it has none"));
+        assert_eq!(parse(b"\n\n"), Err("the file is empty"));
     }
 
     #[test]

@@ -1,5 +1,6 @@
-//! Remembers what only the backend sees: the owners of this process, with which the enforcer can
-//! release, and why the latest renewal failed, for the message of a lost lock.
+//! A backend wrapper that records two things that the lock API does not expose. The enforcer needs
+//! the owners of this process's locks to release them. The message about a lost lock includes the
+//! error of the latest renewal.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -15,7 +16,7 @@ use fencelock::{
 
 use crate::log;
 
-/// A backend that passes all calls on to another one.
+/// A backend that forwards all calls to another one.
 #[derive(Debug, Clone)]
 pub(crate) struct Recorder {
     backend: Arc<dyn LockBackend>,
@@ -35,7 +36,7 @@ impl Recorder {
         Self { backend, record }
     }
 
-    /// `None` if the store has answered the latest renewal.
+    /// The error of the latest renewal, or `None` if the store responded to it.
     pub(crate) fn last_error(&self) -> Option<BackendError> {
         self.record().last_error.clone()
     }
@@ -62,14 +63,15 @@ impl LockBackend for Recorder {
             return self.backend.renew(renewals).await;
         }
         let earlier = self.last_error();
-        // This stays if the call is dropped at its time limit. An earlier error says more.
-        let silence = || BackendError::unknown("no answer to a renewal");
+        // This placeholder remains if the call times out and is dropped. An earlier error is more
+        // informative, so it is not overwritten.
+        let silence = || BackendError::unknown("no response to a renewal");
         self.record().last_error.get_or_insert_with(silence);
         let answers = self.backend.renew(renewals).await;
         let error = answers.iter().find_map(|answer| answer.clone().err());
         match (earlier, &error) {
             (None, Some(error)) => log::step(&format_args!("a renewal has failed: {error}")),
-            (Some(_), None) => log::step(&"the store answers renewals again"),
+            (Some(_), None) => log::step(&"the store responds to renewals again"),
             _ => {}
         }
         self.record().last_error = error;
@@ -77,7 +79,7 @@ impl LockBackend for Recorder {
     }
 
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        // A leader takes its lock again after a loss.
+        // A leader reacquires its lock after a loss, so clear the error of the previous term.
         let (key, owner) = (request.key, request.owner);
         if !key.__is_helper() {
             self.record().last_error = None;

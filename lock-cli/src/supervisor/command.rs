@@ -1,4 +1,4 @@
-//! The command that runs under the lock, and the enforcer that ends it.
+//! The command that runs under the lock, and the enforcer that terminates it.
 
 use std::env;
 use std::ffi::OsString;
@@ -32,17 +32,18 @@ pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// earlier deadline.
 const SEND_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// The pause between two searches for the job's sessions is the job's age, within these bounds. If
-/// this process is killed, a command that is `su` ends before the enforcer can search.
+/// The bounds of the interval between scans for the job's sessions. Within them, the interval
+/// equals the job's age. The enforcer cannot do these scans itself: if this process is killed, a
+/// command such as `su` exits before the enforcer can find its session.
 const SEARCH_PAUSE: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 
-/// What to run, and how to end it.
+/// What to run, and how to terminate it.
 pub(crate) struct Plan<'a> {
     pub(crate) command: &'a [OsString],
     pub(crate) environment: Vec<(&'static str, String)>,
     /// The variables of this process that the command does not inherit.
     pub(crate) not_inherited: &'a [&'a str],
-    /// What the enforcer needs to release the locks if this process is killed.
+    /// The message that the enforcer needs to release the locks if this process is killed.
     pub(crate) orphan: String,
     /// How long before the deadline the command gets SIGTERM.
     pub(crate) grace: Duration,
@@ -50,12 +51,13 @@ pub(crate) struct Plan<'a> {
     pub(crate) margin: Duration,
     /// Whether signals are forwarded to the command only, and not to its group.
     pub(crate) signal_command_only: bool,
-    /// Whether this process must see Ctrl-C. The command then gets the terminal only if it asks.
+    /// Whether this process must receive Ctrl-C. If so, the command becomes the foreground process
+    /// group only when it tries to use the terminal.
     pub(crate) keeps_terminal: bool,
 }
 
-/// A command that was started. If this value is dropped, or this process ends, the enforcer ends
-/// the command.
+/// A command that was started. If this value is dropped, or this process exits, the enforcer
+/// terminates the command.
 pub(crate) struct Running {
     tree: Tree,
     status: Option<ExitStatus>,
@@ -108,7 +110,7 @@ impl Running {
             orphan: plan.orphan,
         };
         running.send_all().await;
-        // From then on the enforcer would end the command.
+        // The command must not start after the time at which the enforcer would send SIGTERM.
         let grace = u64::try_from(plan.grace.as_nanos()).unwrap_or(u64::MAX);
         let latest = deadline.saturating_sub(grace);
         let in_foreground = running.terminal.as_ref().is_some_and(Terminal::is_ours);
@@ -122,7 +124,7 @@ impl Running {
             starter::send_start(&socket, latest, io::stdin())
         };
         match sent {
-            // The starter has ended already. Its exit code says why.
+            // A broken pipe is not an error: the starter has exited, and its exit code says why.
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(failed(error)),
             _ => Ok(running),
         }
@@ -133,7 +135,7 @@ impl Running {
         self.status
     }
 
-    /// Whether the command and all processes that it has left behind have ended.
+    /// Whether the command and all processes that it has left behind have exited.
     pub(crate) fn has_ended(&mut self) -> bool {
         self.reap();
         self.tree.has_ended()
@@ -169,13 +171,14 @@ impl Running {
 
     fn forward(&self, signal: Signal) {
         let is_sent = !self.signal_command_only && self.tree.signal_group(signal);
-        // There is no such group if the command has joined another one.
+        // Signaling the group fails if the command has moved to another process group.
         if !is_sent && self.status.is_none() {
             self.tree.signal_root(signal);
         }
     }
 
-    /// Continues the command after this process was continued, in the foreground if that is ours.
+    /// Continues the command after this process was continued, and gives it the foreground if this
+    /// process has it.
     fn resume(&self) {
         if let Some(terminal) = self.terminal.as_ref().filter(|_| self.status.is_none()) {
             terminal.give_to(self.tree.root);
@@ -183,7 +186,7 @@ impl Running {
         self.tree.signal_group(Signal::CONT);
     }
 
-    /// Learns which child processes have ended or stopped.
+    /// Reaps the child processes that have exited, and handles those that have stopped.
     fn reap(&mut self) {
         while let Some((process, status)) =
             tree::reap_next(&[self.tree.root, self.enforcer.process])
@@ -231,8 +234,9 @@ impl Running {
         self.next_search.saturating_sub(self.started.elapsed())
     }
 
-    /// Tells the enforcer the sessions of the job. It looks for them itself only when it ends the
-    /// job. So it ends no process that [`has_ended`](Self::has_ended) has not waited for.
+    /// Sends the job's sessions to the enforcer, which scans for them itself only while it
+    /// terminates the job. So the enforcer never kills a process that
+    /// [`has_ended`](Self::has_ended) did not wait for.
     async fn send_sessions(&mut self, search: Search) {
         if self.until_search().is_zero() {
             self.tree.follow_sessions(search);
@@ -244,23 +248,23 @@ impl Running {
         }
     }
 
-    /// As [`set_deadline`](Self::set_deadline), while the enforcer is ending the job.
+    /// As [`set_deadline`](Self::set_deadline), while the enforcer is terminating the job.
     pub(crate) async fn update_deadline(&mut self, deadline: u64) {
         self.deadline = deadline;
         self.enforcer.send(Message::Deadline(deadline)).await;
     }
 
-    /// Begins to end all processes of the job.
+    /// Tells the enforcer to terminate all processes of the job.
     pub(crate) async fn end(&mut self) {
         self.send_sessions(Search::Full).await;
         self.enforcer.send(Message::End).await;
     }
 
-    /// How the enforcer has ended, after [`end`](Self::end). The job is gone then.
+    /// The enforcer's result after [`end`](Self::end), or `None` while the enforcer is running.
     ///
-    /// `Some(Some(false))` if it had to act before `end`, because the deadline was near.
-    /// `Some(None)` if it was killed before it was done, so that another one is needed. This
-    /// happens if a service manager kills all processes of a service, for example.
+    /// `Some(Some(in_time))` means that the job is gone. `in_time` is false if the enforcer had to
+    /// act before `end`, because the deadline was near. `Some(None)` means that the enforcer was
+    /// killed and must be replaced, for example because a service manager signaled all processes.
     pub(crate) fn ended(&mut self) -> Option<Option<bool>> {
         self.reap();
         let code = self.enforcer.status?.code();
@@ -279,15 +283,15 @@ impl Running {
         let group = Message::Group(self.tree.root.as_raw_nonzero().get(), self.tree.started);
         self.enforcer.send(group).await;
         self.enforcer.send(Message::Deadline(self.deadline)).await;
-        // Without a time limit, because a part of this long line would spoil the next message. The
-        // enforcer has the deadline by now.
+        // No timeout here, because a partial write of this long line would corrupt the next
+        // message. The enforcer already has the deadline.
         let line = format!("{}{}\n", enforcer::ORPHAN, self.orphan);
         let _ = self.enforcer.pipe.write_all(line.as_bytes()).await;
     }
 }
 
-/// The enforcer's process, and the pipe to its input. When the pipe closes, the enforcer ends the
-/// command.
+/// The enforcer's process, and the pipe to its input. When the pipe closes, the enforcer terminates
+/// the command.
 struct Enforcer {
     process: Pid,
     status: Option<ExitStatus>,
@@ -303,7 +307,7 @@ impl Enforcer {
             .args(["--grace", &milliseconds(grace)])
             .args(["--margin", &milliseconds(margin)])
             .args(["--parent", &std::process::id().to_string()])
-            // In a group of its own, so that Ctrl-C in the terminal does not end it.
+            // Use a separate process group, so that Ctrl-C does not kill the enforcer.
             .process_group(0)
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
@@ -319,10 +323,10 @@ impl Enforcer {
         })
     }
 
-    /// Sends a message. The line is short enough to be written whole or not at all. Failures do not
-    /// matter: the enforcer acts on the earlier deadline, and a dead one is replaced.
+    /// Sends a message. The line is short enough to be written atomically. Failures do not matter:
+    /// the enforcer acts on the earlier deadline, and a dead one is replaced.
     async fn send(&mut self, message: Message) {
-        // A stopped enforcer would not act.
+        // Resume the enforcer in case it was stopped.
         if self.status.is_none() {
             let _ = kill_process(self.process, Signal::CONT);
         }
@@ -331,7 +335,7 @@ impl Enforcer {
     }
 }
 
-/// This program with another subcommand.
+/// Builds a command that runs this executable with an internal subcommand.
 fn own_program(subcommand: &str) -> io::Result<Command> {
     // This link works even if the program's file was replaced since. The child resolves it, while
     // it is still a copy of this process.
@@ -339,7 +343,7 @@ fn own_program(subcommand: &str) -> io::Result<Command> {
     let program = if cfg!(target_os = "linux") && link.exists() {
         link.to_owned()
     } else {
-        // Without `/proc`, Linux tells only the name by which this program was started.
+        // Without `/proc`, `current_exe` fails on Linux, so fall back to `argv[0]`.
         env::current_exe().or_else(|error| env::args_os().next().map(Into::into).ok_or(error))?
     };
     let mut command = Command::new(program);

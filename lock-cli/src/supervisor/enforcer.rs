@@ -1,12 +1,12 @@
-//! The process that ends the command in time.
+//! The enforcer: the process that terminates the command before the lock's deadline.
 //!
 //! It is separate from `fencelock run`, so that it works even if that process is stopped, killed or
-//! starved. Every command is ended here, but `run` decides when the lock is lost.
+//! starved. The enforcer always does the terminating, but `run` decides when the lock is lost.
 //!
 //! It reads one message per line from standard input: `group ID [START]`, `session ID`,
-//! `deadline NANOSECONDS` (the lock's deadline on the clock of [`now`]) and `end`. The end of the
-//! input means `end` too, because the sender is gone. The enforcer then releases the locks of the
-//! message `orphan JSON`, once the job is gone too.
+//! `deadline NANOSECONDS` (the lock's deadline on the clock of [`now`]) and `end`. EOF also means
+//! `end`, because the sender is gone. The enforcer then releases the locks of the message
+//! `orphan JSON`, once the job is gone too.
 
 use std::io::{self, BufRead as _};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
@@ -24,14 +24,15 @@ use crate::supervisor::tree::{Search, Tree};
 /// The start of the line with the message of [`orphan`].
 pub(crate) const ORPHAN: &str = "orphan ";
 
-/// Timers stop while the system is suspended, but the deadline does not. So no sleep is longer.
+/// The longest sleep. Timers stop while the system is suspended, but the lock's deadline does not,
+/// so the enforcer must read the clock often.
 const MAX_SLEEP: Duration = Duration::from_millis(200);
 
-/// How often to check whether a job that is being ended is gone.
+/// How often to check whether a job that is being terminated is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// How long to wait after SIGKILL, in nanoseconds, if the sender is gone. Without `/proc`, zombies
-/// that no process reaps would count for ever.
+/// that no process reaps would appear to be running forever.
 const KILL_TIMEOUT: u64 = 1_000_000_000;
 
 /// Nanoseconds on a clock that all processes share and that continues while the system is
@@ -61,7 +62,7 @@ pub(crate) enum Message {
     Session(i32),
     /// The lock's deadline, on [`now`]'s clock.
     Deadline(u64),
-    /// End the job now.
+    /// Terminate the job immediately.
     End,
 }
 
@@ -76,7 +77,8 @@ impl Message {
         }
     }
 
-    /// An invalid line ends the command, because too early is better than too late.
+    /// Parses a line. An invalid line means `End`, because terminating too early is safer than too
+    /// late.
     fn parse(text: &str) -> Self {
         let (word, rest) = text.trim_end().split_once(' ').unwrap_or((text, ""));
         let (rest, started) = rest.split_once(' ').unwrap_or((rest, ""));
@@ -89,8 +91,8 @@ impl Message {
     }
 }
 
-/// The exit code if the enforcer ended the command because the deadline was near, and not because
-/// of [`Message::End`].
+/// The exit code if the enforcer terminated the command because the deadline was near, and not
+/// because of [`Message::End`].
 pub(crate) const BY_DEADLINE: u8 = 1;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -106,9 +108,9 @@ struct Watchdog {
     grace: u64,
     margin: u64,
     deadline: Option<u64>,
-    /// Since when the job is being ended.
+    /// When the termination of the job began.
     ending: Option<u64>,
-    /// Whether that began because the deadline was near.
+    /// Whether the termination began because the deadline was near.
     by_deadline: bool,
     terminated: bool,
 }
@@ -130,7 +132,8 @@ impl Watchdog {
         deadline.saturating_sub(self.margin)
     }
 
-    /// On a busy machine a search for the job's processes is slow, and must not delay SIGKILL.
+    /// Whether there is time to scan for the job's processes. A scan is slow on a busy machine, and
+    /// must not delay SIGKILL.
     fn has_time_to_search(&self, now: u64) -> bool {
         now.saturating_add(self.margin) < self.latest_kill()
     }
@@ -193,7 +196,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                // Before this process sends a signal.
+                // Determine the exit order before this process signals the command.
                 outlived_run.get_or_insert_with(|| order.has_outlived_run());
                 if killed.is_some_and(|at| now() > KILL_TIMEOUT.saturating_add(at)) {
                     if let Some(warning) = tree.as_mut().and_then(Tree::unkillable_warning) {
@@ -202,7 +205,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
                     return BY_DEADLINE;
                 }
                 if watchdog.ending.is_some() {
-                    // `recv_timeout` no longer waits.
+                    // `recv_timeout` returns immediately on a closed channel, so sleep here.
                     thread::sleep(pause);
                 }
                 watchdog.receive(Message::End, now());
@@ -247,7 +250,7 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
     }
 }
 
-/// The thread returns the message of [`orphan`] at the end of the input.
+/// Spawns the thread that reads standard input. At EOF, it returns the message of [`orphan`].
 fn read_messages() -> (Receiver<Message>, JoinHandle<Option<String>>) {
     let (sender, messages) = mpsc::channel();
     let reader = thread::spawn(move || {
@@ -311,7 +314,7 @@ mod tests {
         assert!(matches!(watchdog.next_action(3999), Action::Wait(_)));
         assert_eq!(watchdog.next_action(4000), Action::Terminate);
         assert!(matches!(watchdog.next_action(4899), Action::Wait(_)));
-        // A late renewal does not take the SIGTERM back.
+        // A late renewal does not cancel the termination.
         watchdog.receive(Message::Deadline(5300), 4899);
         assert!(matches!(watchdog.next_action(4999), Action::Wait(_)));
         assert_eq!(watchdog.next_action(5000), Action::Kill);

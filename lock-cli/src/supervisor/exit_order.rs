@@ -1,8 +1,8 @@
-//! Tells the enforcer whether `fencelock run` has ended before its command.
+//! Tells the enforcer whether `fencelock run` exited before its command.
 //!
-//! The enforcer cannot learn the command's exit code, and cannot look in time either: Linux sends
-//! the command SIGTERM when `run` ends. So it lets the kernel record both ends in an epoll set,
-//! which returns its events in the order in which they came.
+//! The enforcer cannot get the command's exit code. Polling would be too late as well, because
+//! Linux sends the command SIGTERM as soon as `run` exits. So the enforcer registers both exits in
+//! an epoll set, which returns its events in FIFO order.
 
 use rustix::process::Pid;
 
@@ -24,17 +24,17 @@ mod linux {
     const COMMAND: u64 = 0;
     const RUN: u64 = 1;
 
-    /// Watches both processes. Whatever fails here, the command counts as having ended first.
+    /// Watches both processes. After any error, the command is assumed to have exited first.
     pub(crate) struct ExitOrder {
-        /// The signal for the end of `run`. The enforcer is its older child, so it gets this signal
-        /// before the command gets SIGTERM.
+        /// Receives the parent-death signal when `run` exits. The enforcer is the older child, so
+        /// it gets this signal before the command gets SIGTERM.
         run: Option<SignalFd>,
-        /// The epoll set, and the command's process.
+        /// The epoll set, and the command's pidfd.
         events: Option<(OwnedFd, OwnedFd)>,
     }
 
     impl ExitOrder {
-        /// Call it before any thread starts, because all of them must block the signal.
+        /// Call this before any thread is spawned, because all threads must block the signal.
         pub(crate) fn new() -> Self {
             let signals = SigSet::from(signal::SIGURG);
             let watch_run = || {
@@ -68,7 +68,8 @@ mod linux {
 
         /// Whether the command is known to have outlived `run`. The pipe from `run` must be closed.
         pub(crate) fn has_outlived_run(&self) -> bool {
-            // Without any event, the command still runs, and the signal is on its way.
+            // The default applies if there is no event: the command is still running, and the
+            // parent-death signal has not arrived yet.
             let mut first = [Event {
                 flags: EventFlags::empty(),
                 data: EventData::new_u64(RUN),

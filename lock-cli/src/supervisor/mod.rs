@@ -1,4 +1,4 @@
-//! Runs a job's processes, and ends them in time.
+//! Runs a job's processes, and terminates them before the lock's deadline.
 //!
 //! | Module | Job |
 //! |---|---|

@@ -1,7 +1,8 @@
 //! The enforcer releases the locks of a `fencelock run` that was killed, once its command is gone.
 //!
-//! `run` sends it one line of JSON for that: its arguments, a password that came from a pipe, and
-//! its owners. The line goes through the pipe, because other users can read arguments.
+//! For that, `run` sends the enforcer one line of JSON: its arguments, a password that was read
+//! from a pipe, and the owners of its locks. The line goes through the enforcer's standard input,
+//! because other users can read a process's arguments.
 
 use std::env;
 use std::ffi::OsString;
@@ -20,7 +21,7 @@ use crate::options::run_args::Run;
 use crate::store::password::{Credentials, PasswordFile};
 use crate::store::{self, Connecting, Store};
 
-/// How long the enforcer tries, and its pause after a failure.
+/// The timeout for releasing all locks, and the delay before a retry.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
 const PAUSE: Duration = Duration::from_millis(250);
 
@@ -47,21 +48,22 @@ pub(crate) fn message(run: &Run, store: &Store) -> String {
     serde_json::to_string(&message).unwrap_or_default()
 }
 
-/// Releases the entries of `message`, unless the command may have used up a period. Another machine
-/// would run it again at once. `outlived_run` says that the command is known to have ended last.
+/// Releases the entries of `message`, unless the command may have used up a period: another machine
+/// would then rerun the job immediately. `outlived_run` is true if the command is known to have
+/// exited after `run`.
 pub(crate) fn release(message: &str, outlived_run: bool) {
     let Some((run, entries)) = parse(message).filter(|(run, _)| !is_due(run, outlived_run)) else {
         return;
     };
-    // `run` has given the warnings about this store.
+    // `run` has already printed the warnings about this store.
     log::install(LevelFilter::OFF);
     let released = crate::block_on(async {
         let released = timeout(TIME_LIMIT, release_all(&run, &entries)).await;
-        released.map_err(|_| Failure::new(crate::exit::UNAVAILABLE, "the store does not answer"))?
+        released.map_err(|_| Failure::new(crate::exit::UNAVAILABLE, "the store did not respond"))?
     });
     if let Err(failure) = released {
         print_error(&format_args!(
-            "the lock of a killed fencelock stays busy until its ttl ends: {failure}"
+            "the lock of a killed fencelock stays busy until it expires: {failure}"
         ));
     }
 }
@@ -85,7 +87,8 @@ fn parse(message: &str) -> Option<(Run, Vec<(LockKey, Owner)>)> {
 
 /// Whether the command may have used up a period that is not recorded.
 fn is_due(run: &Run, outlived_run: bool) -> bool {
-    // A command that outlives `run` gets SIGTERM, and only a worker finishes its job after that.
+    // A command that outlives `run` gets SIGTERM. After that, it can only succeed with
+    // `--signal-command-only`.
     let may_have_succeeded = !outlived_run || run.hold.signal_command_only;
     match (run.once_per, run.interval()) {
         (Some(_), _) => may_have_succeeded && !run.any_result,

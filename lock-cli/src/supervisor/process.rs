@@ -4,8 +4,8 @@ use std::fs;
 
 use nix::unistd::{self, getsid};
 
-/// The programs that run a step of another user in a new session, and wait for it. They do that to
-/// protect the terminal, so the step is no daemon.
+/// Programs that run a child as another user in a new session, and wait for it. The new session
+/// only protects the terminal, so the child is not a daemon.
 const USER_SWITCHERS: [&str; 3] = ["su", "runuser", "sudo"];
 
 /// The fields of a `/proc/PID/stat`.
@@ -22,7 +22,8 @@ pub(super) struct Process {
 }
 
 impl Process {
-    /// The processes with a wanted ID and session. Each other one costs one quick system call.
+    /// The processes for which `is_wanted(pid, session)` is true. Every other process costs only
+    /// one cheap system call.
     pub(super) fn all_where(is_wanted: impl Fn(i32, i32) -> bool) -> impl Iterator<Item = Self> {
         let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
         let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -34,8 +35,8 @@ impl Process {
     /// The descendants of `ancestor`, from the kernel's list of each thread's children. The cost
     /// does not depend on the other processes of the machine.
     ///
-    /// A list can miss a child while another one ends. Returns `None` if a list cannot be read: the
-    /// kernel may lack them, or `/proc` may hide the processes of other users.
+    /// A list can miss a child while another child exits. Returns `None` if a list cannot be read:
+    /// the kernel may lack them, or `/proc` may hide the processes of other users.
     pub(super) fn descendants_of(ancestor: i32) -> Option<Vec<Self>> {
         let mut descendants = Vec::new();
         let mut parents = vec![ancestor];
@@ -64,12 +65,13 @@ impl Process {
             session: fields.get(3)?.parse().ok()?,
             started: fields.get(19)?.parse().ok()?,
             switches_user: USER_SWITCHERS.contains(&name),
-            // The first thread is a zombie too while other threads still run.
+            // The state is also Z if only the main thread has exited, so check the thread count.
             is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
         })
     }
 
-    /// That of a `fencelock` inside the job must outlive it too, to release its locks.
+    /// Whether this is an enforcer. The enforcer of a nested `fencelock` must outlive the job too,
+    /// so that it can release its locks.
     pub(super) fn is_enforcer(&self) -> bool {
         self.id == self.group && self.file("cmdline").starts_with(b"fencelock\0enforce\0")
     }

@@ -17,14 +17,14 @@ use crate::supervisor::tree;
 /// `nohup`, stay ignored by this process and by the command, except for SIGTTIN in a terminal.
 pub(crate) struct Signals {
     streams: Vec<(Signal, unix::Signal)>,
-    /// Whether a signal has told this process to end.
+    /// Whether a signal has told this process to exit.
     pub(crate) must_end: bool,
-    /// Whether such a signal or SIGHUP has come.
+    /// Whether such a signal or SIGHUP has arrived.
     pub(crate) was_interrupted: bool,
-    /// The first signal that has told this process to end.
+    /// The first signal that has told this process to exit.
     pub(crate) ended_by: Option<Signal>,
     had_terminal: bool,
-    /// Whether this process is a candidate, for which a reload of the service is no reason to end.
+    /// Whether this is `lead`, which ignores reload signals while it waits for the lock.
     leads: bool,
 }
 
@@ -56,9 +56,11 @@ impl Signals {
         .collect::<Result<_, Failure>>()?;
         let terminal = Terminal::open(true);
         if is_in(ignored, Signal::TTIN) && terminal.as_ref().is_some_and(Terminal::is_ours) {
-            // The command asks for the terminal by being stopped with SIGTTIN. If it ignored that
-            // signal, as tmux and `$(..)` in bash arrange, its read would fail instead. A handler
-            // is not inherited, and tokio keeps it installed after the stream is dropped.
+            // SIGTTIN stops the command when it reads from the terminal, which is how this process
+            // learns that the command needs the foreground. tmux and bash's `$(..)` ignore SIGTTIN.
+            // The command would inherit that, and its read would fail. So install a handler, which
+            // `exec` resets to the default action. tokio keeps the handler after the stream is
+            // dropped.
             drop(listen(Signal::TTIN)?);
         }
         Ok(Self {
@@ -71,22 +73,23 @@ impl Signals {
         })
     }
 
-    /// Waits for `future`, unless a signal ends this process before: then returns the signal.
+    /// Waits for `future`, or returns the signal if a terminating signal arrives first.
     pub(crate) async fn unless_ended<T>(
         &mut self,
         future: impl Future<Output = T>,
     ) -> Result<T, Signal> {
         let mut future = pin!(async {
             let output = future.await;
-            // Lets the runtime deliver a signal that has come meanwhile.
+            // Lets the runtime deliver a signal that arrived in the meantime.
             tokio::task::yield_now().await;
             output
         });
         loop {
-            // The first process of a container gets the orphans of others.
+            // As PID 1 of a container, this process inherits all orphans and must reap them.
             while tree::reap_next(&[]).is_some() {}
             select! {
-                // A signal that came during the wait is not for the command.
+                // Check signals first, so that one that arrived during the wait is not forwarded to
+                // the command.
                 biased;
                 signal = self.next() => match signal {
                     // A terminal sends SIGWINCH when its size changes.
@@ -100,7 +103,7 @@ impl Signals {
         }
     }
 
-    /// The next signal, if one has come already.
+    /// The next signal, if one is already pending.
     pub(crate) async fn pending(&mut self) -> Option<Signal> {
         select! {
             biased;
@@ -121,7 +124,7 @@ impl Signals {
             Poll::Pending
         })
         .await;
-        // Programs also use SIGHUP to read their configuration again.
+        // SIGHUP can also request a reload. It is a hangup only if the terminal is gone.
         let has_hung_up =
             signal == Signal::HUP && self.had_terminal && Terminal::open(true).is_none();
         self.must_end |= has_hung_up || matches!(signal, Signal::INT | Signal::TERM | Signal::QUIT);

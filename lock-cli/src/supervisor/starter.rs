@@ -1,4 +1,4 @@
-//! The process that becomes the command.
+//! The starter: the process that replaces itself with the command.
 //!
 //! A process group exists only while it has a process. If that process were the command from the
 //! start, and `fencelock` were killed before the enforcer knows the group, the command would keep
@@ -6,8 +6,8 @@
 //! input, until the enforcer knows the group.
 //!
 //! The start message contains the time until which the command may start, and passes the command's
-//! standard input. If the time is over, or the socket was closed because `fencelock` is gone, the
-//! starter exits without running the command.
+//! standard input. If that time has passed, or the socket was closed because `fencelock` is gone,
+//! the starter exits without running the command.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -45,13 +45,12 @@ pub(crate) fn send_start(socket: &UnixStream, latest: u64, input: impl AsFd) -> 
     Ok(())
 }
 
-/// Waits for the start message and becomes the command. Returns only if that fails.
+/// Waits for the start message and executes the command. Returns only if that fails.
 pub(crate) fn run(start: &Start) -> Failure {
     let Some((program, arguments)) = start.command.split_first() else {
         return Failure::usage("there is no command to run");
     };
-    // For the case that `fencelock` and the enforcer are killed at the same time. The setting stays
-    // in force after `exec`.
+    // A fallback in case `fencelock` and the enforcer are both killed. The setting survives `exec`.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::set_parent_process_death_signal(Some(rustix::process::Signal::TERM));
     let (latest, input) = match receive_start() {
@@ -67,7 +66,7 @@ pub(crate) fn run(start: &Start) -> Failure {
     }
     drop(input);
     if enforcer::now() >= latest {
-        let message = "the command was not started: the lock ended before";
+        let message = "the command was not started: the lock was about to expire";
         return Failure::new(exit::LOST, message);
     }
     let marker = Tree::of(rustix::process::getpid()).marker();
@@ -83,7 +82,7 @@ pub(crate) fn run(start: &Start) -> Failure {
     }
 }
 
-/// Whether this is more than the name of a program, such as `echo a | wc`.
+/// Whether `program` looks like a shell command line, such as `echo a | wc`.
 fn is_shell_command(program: &str) -> bool {
     program.contains(|c: char| c.is_whitespace() || "|&;<>$`".contains(c))
 }

@@ -1,7 +1,8 @@
 //! The processes of a job. Only this module selects, signals and reaps them.
 //!
 //! On all systems, the command's process group belongs to the job. On Linux, so does each other
-//! descendant that is still in the session, such as a step under timeout(1). Daemons stay free.
+//! descendant that is still in the session, such as a child of timeout(1). Daemons do not belong to
+//! the job.
 //!
 //! | A descendant | Is known by |
 //! |---|---|
@@ -36,17 +37,17 @@ pub(crate) enum Search {
 pub(crate) struct Tree {
     /// The command, and its group.
     pub(crate) root: Pid,
-    /// When the command started, in clock ticks since the boot. `None` without a usable `/proc`.
+    /// When the command started, in clock ticks since boot. `None` without a usable `/proc`.
     pub(crate) started: Option<u64>,
-    /// The process of `fencelock run`. `None` once it is gone.
+    /// The PID of `fencelock run`. `None` once it is gone.
     pub(crate) reaper: Option<Pid>,
     /// The sessions that `su` or a similar program has started for the job. A session is
     /// forgotten after two full searches in a row have found it empty: its ID can be reused.
     pub(crate) sessions: HashSet<i32>,
     /// The sessions without a member at the last search. One search can miss the child of a process
-    /// that forks and ends meanwhile.
+    /// that forks and exits during the search.
     seemed_empty: HashSet<i32>,
-    /// The members at the last search. Their start times tell them from a reused pid.
+    /// The members at the last search. The start time guards against PID reuse.
     known: HashSet<(i32, u64)>,
 }
 
@@ -57,13 +58,14 @@ pub(crate) fn adopt_orphans() {
     let _ = process::set_child_subreaper(Some(process::getpid()));
 }
 
-/// The next child that has ended or stopped: one of `own`, or on Linux an orphan. The children of
-/// libraries are left alone, because these wait for them, as kube does for a login plugin.
+/// Reaps the next child that has exited or stopped: one of `own`, or on Linux an orphan. Children
+/// that libraries have spawned are skipped, because the libraries wait for them, as kube does for a
+/// login plugin.
 pub(crate) fn reap_next(own: &[Pid]) -> Option<(Pid, WaitStatus)> {
     let options = WaitOptions::NOHANG | WaitOptions::UNTRACED;
     if cfg!(target_os = "linux") {
-        // `__WNOTHREAD`. The main thread starts our children and gets the orphans, and the clients
-        // of the stores run on other threads.
+        // `__WNOTHREAD`. The main thread starts our children and inherits the orphans, and the
+        // clients of the stores run on other threads.
         let of_this_thread = WaitOptions::from_bits_retain(0x2000_0000);
         return process::wait(options | of_this_thread).ok()?;
     }
@@ -114,7 +116,8 @@ impl Tree {
     /// Signals each process once, or twice with SIGKILL.
     pub(crate) fn signal_all(&mut self, signal: Signal) {
         if signal == Signal::KILL {
-            // A search takes time, which the last signal before the deadline does not have.
+            // Kill the known processes first, because a search could delay SIGKILL past the
+            // deadline.
             self.signal_known(signal);
             self.remember_members(Search::Full);
         } else {
@@ -136,7 +139,7 @@ impl Tree {
 
     /// Whether no process of the job runs any more. Zombies do not count.
     pub(crate) fn has_ended(&mut self) -> bool {
-        // One search can miss the child of a process that forks and ends meanwhile.
+        // One search can miss the child of a process that forks and exits during the search.
         (0..2).all(|_| {
             let members = self.members();
             // `/proc` may be missing, or hide the processes of other users.
@@ -159,12 +162,12 @@ impl Tree {
             None => return None,
         };
         Some(format!(
-            "cannot signal {what} of another user, so the job may run on without the lock: \
+            "cannot signal {what} of another user, so the job may keep running without the lock: \
              run fencelock as that user or as root"
         ))
     }
 
-    /// Searches now, for a later SIGKILL and for the case that `run` is killed.
+    /// Refreshes the known members, for a later SIGKILL and in case `run` is killed.
     pub(crate) fn remember_members(&mut self, search: Search) {
         match self.descendants(search) {
             Some(descendants) => self.add_members(&descendants),
@@ -172,8 +175,9 @@ impl Tree {
         };
     }
 
-    /// Adds the sessions that `su` and similar programs of the job have started. Call it before
-    /// these get a signal: once they have ended, nothing tells their steps from daemons.
+    /// Adds the sessions that `su` and similar programs of the job have started. Call this before
+    /// signaling those programs: once they have exited, their children are indistinguishable from
+    /// daemons.
     pub(crate) fn follow_sessions(&mut self, search: Search) {
         let descendants = self.descendants(search);
         // A session that was added can have another `su` in it.
@@ -240,7 +244,8 @@ impl Tree {
         members
     }
 
-    /// Tells whether a session can have members. A process in any other session is a daemon.
+    /// Returns a predicate for whether a session can have members. A process in any other session
+    /// is a daemon.
     fn watched_sessions(&self) -> impl Fn(i32) -> bool + use<> {
         let mut sessions = self.sessions.clone();
         sessions.extend(getsid(None).map(unistd::Pid::as_raw));
@@ -336,7 +341,8 @@ mod tests {
         use std::os::unix::process::CommandExt as _;
         use std::process::{Command, Stdio};
 
-        // The shell stands for `run`. Its grandchild has a group of its own, and prints its pid.
+        // The shell plays the role of `run`. Its grandchild has a group of its own, and prints its
+        // pid.
         let mut run = Command::new("sh");
         run.args(["-c", "timeout 100 sh -c 'echo $$; exec sleep 100'; :"]);
         let mut run = run.process_group(0).stdout(Stdio::piped()).spawn().unwrap();

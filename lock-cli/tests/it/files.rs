@@ -249,7 +249,7 @@ fn a_url_in_place_of_a_file_is_not_repeated() {
         "$FENCELOCK" status --key k --url 'kubernetes://?kubeconfig=https://a:hunter2%40localhost'"#;
     let output = Shell::new().run(&[], script);
     assert!(
-        output.contains("a URL in place of a file") && !output.contains("hunter2"),
+        output.contains("a URL (expected a file path)") && !output.contains("hunter2"),
         "{output}"
     );
 }

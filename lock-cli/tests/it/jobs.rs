@@ -199,7 +199,7 @@ fn the_exit_code_tells_a_monitor_of_a_job_that_is_overdue_or_unknown() {
     assert_eq!(code(stage.run(&daily(), "exit 3")), 3);
     let (failed, said) = told(jobs(&stage, "--max-age 26h"));
     assert!(
-        failed == 1 && said.contains("knows of no success"),
+        failed == 1 && said.contains("no success is recorded"),
         "{said}"
     );
 

@@ -57,7 +57,7 @@ fn a_job_that_still_runs_after_its_period_is_reported_even_to_cron() {
         let day = stage.read("period");
         let (code, said) = told(job("-14", "touch ran"));
         assert!(
-            code == 0 && said.contains(&format!("day {day} still runs")),
+            code == 0 && said.contains(&format!("day {day} has been running")),
             "{said}"
         );
         assert_eq!(said.lines().count(), 1, "{said}");

@@ -75,7 +75,7 @@ fn each_command_has_a_manual_page() {
         "nohup",
         "FENCELOCK_TOKEN",
         "the smallest one applies",
-        "allow no TIME in scripts",
+        "do not allow TIME in scripts",
         "LOCK_PASSWORD_FILE",
     ] {
         assert!(page.contains(words), "{words} is missing in:\n{page}");

@@ -109,7 +109,7 @@ fn a_loss_is_reported_while_a_step_under_sudo_runs_on() {
         }
         stage.server.cli(&["DEL", "k"]);
         wait_for_log(&stage, "lost the lock");
-        wait_for_log(&stage, "may run on without the lock");
+        wait_for_log(&stage, "may keep running without the lock");
         assert!(is_alive(stage.pid("step")));
         fs::write(stage.path("go"), "").unwrap();
         assert_eq!(tool.code(), 79);
@@ -124,5 +124,5 @@ fn a_step_under_sudo_is_reported_after_fencelock_was_killed() {
         return;
     };
     tool.signal(Signal::KILL);
-    wait_for_log(&stage, "may run on without the lock");
+    wait_for_log(&stage, "may keep running without the lock");
 }

@@ -13,10 +13,10 @@ use crate::options::run_args::Run;
 /// The variable with the fencing tokens of the command's own locks.
 pub(crate) const TOKEN: &str = "FENCELOCK_TOKEN";
 
-/// Refuses so many keys that Linux would not start the command with their variables.
+/// Rejects a list of keys that would exceed Linux's size limit for an environment variable.
 pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {
     const MAX_VARIABLE_BYTES: usize = 128 << 10;
-    /// An item of [`TOKENS`], with a token from a clock.
+    /// The size of one item of [`TOKENS`] if the token is a timestamp.
     const MARK_BYTES: usize = 34;
     let keys = run
         .keys
@@ -24,7 +24,7 @@ pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {
         .flat_map(|key| [run.store.prefix.len(), key.len(), 1]);
     let longest = run.keys.len().saturating_mul(MARK_BYTES).max(keys.sum());
     if cfg!(target_os = "linux") && longest > MAX_VARIABLE_BYTES {
-        let why = "the keys do not fit into the command's variables: use fewer or shorter ones";
+        let why = "the keys do not fit into the command's environment: use fewer or shorter ones";
         return Err(Failure::usage(why));
     }
     Ok(())

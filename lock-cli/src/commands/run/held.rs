@@ -1,4 +1,4 @@
-//! Takes the locks of `fencelock run`, and releases them or uses up their period at the end.
+//! Acquires the locks of `fencelock run`, and releases them or uses up their period at the end.
 
 use std::io::{self, IsTerminal as _};
 use std::slice;
@@ -22,7 +22,7 @@ use crate::store::Store;
 
 const RENEWALS_PER_TTL: u32 = 10;
 
-/// The minimum time for the question whether an outer `fencelock run` has the lock.
+/// The minimum timeout for checking whether an outer `fencelock run` holds the lock.
 const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A start within this time before the end of its period was probably meant for the next one.
@@ -30,20 +30,20 @@ const EARLY_START: Duration = Duration::from_secs(5);
 
 /// The locks under which the command runs.
 pub(crate) enum Held {
-    /// Those of `--key`. Most commands have one.
+    /// The locks of `--key`. Most commands have one.
     Locks(LockSetGuard),
-    /// That of a job with `--once-per`.
+    /// The lock of a job with `--once-per`.
     Job(Box<PeriodGuard>),
 }
 
-/// The present period of `--once-per`.
+/// The current period of `--once-per`.
 pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
     let Some(per) = run.once_per else {
         return Ok(None);
     };
     if run.keys.len() > 1 {
         return Err(Failure::usage(
-            "--once-per takes one --key, which names the job: for further locks, \
+            "--once-per takes one --key, which names the job: for more locks, \
              run another fencelock as its command",
         ));
     }
@@ -58,14 +58,15 @@ pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
 
 fn options(can: Capabilities, run: &Run) -> LockOptions {
     let hold = &run.hold;
-    // A bucket bills each write, and GCS allows one a second. A longer grace needs more renewals.
+    // Renew less often on object stores: they bill each write, and GCS allows one per second. A
+    // grace period above a third of the ttl needs the usual rate.
     let saves_writes = can.pause.is_some() && !can.wakeups && hold.grace() <= divide(hold.ttl, 3);
     let mut renewal = RenewalPolicy::per_ttl(if saves_writes { 3 } else { RENEWALS_PER_TTL });
     if let Some(limit) = hold.hold_at_most {
         renewal = renewal.hold_at_most(limit);
     }
-    // After two renewals over a dead connection, the third may need time for a login. With few
-    // renewals, that reserve would leave too little time for a slow answer.
+    // After two renewals on a dead connection, the third may need time to connect and log in. With
+    // only three renewals per ttl, that reserve would leave too little time for a slow response.
     let login = if saves_writes {
         Duration::ZERO
     } else {
@@ -76,7 +77,8 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
         .__with_grace(hold.grace().saturating_add(login))
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
-        // One process needs one fencing token, and `status` then shows exactly that one.
+        // This process needs only one fencing token. Without hand-offs it reserves no others, so
+        // `status` shows the exact token.
         .with_local_handoff(LocalHandoff::never())
         .with_label(run.label())
         .with_wait(run.wait);
@@ -92,12 +94,12 @@ pub(crate) async fn acquire(
     period: Option<&Period>,
 ) -> Result<Held, Failure> {
     let is_early = period.is_some_and(|period| period.remaining() < EARLY_START);
-    // The command around this one may have a lock together with others, and then there can be room
-    // for this one too.
+    // If an outer `fencelock` holds the lock, waiting could deadlock. Still make one attempt,
+    // because a shared lock or a semaphore may have room for this process too.
     let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer_lock(store, run)).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
-    // A leader tells each change of its state, also without `--verbose`.
+    // A leader logs each change of its state, even without `--verbose`.
     let tell = |text: String| match run.leads {
         true => log::say(&text),
         false => log::step(&text),
@@ -115,7 +117,8 @@ pub(crate) async fn acquire(
                 Some(holder) => format!("waiting for the lock, which is {holder}"),
                 None => "waiting for the store".to_owned(),
             }),
-            // The wait outlasts a refusal if the store has accepted this process before.
+            // Go on to wait: `acquire` retries a rejection if the store has accepted this process
+            // before.
             Err(LockError::Backend { .. }) if run.leads => {}
             first => result = Some(first),
         }
@@ -155,7 +158,7 @@ pub(crate) async fn acquire(
             ))
         }
         (Err(error), ..) if !error.is_busy() => Err(error.into()),
-        // Not `--busy-code`: with 0, the command around this one would take it for a success.
+        // Ignore `--busy-code`, because the outer command would mistake 0 for a success.
         (Err(_), Some(lock), _) => Err(Failure::new(
             exit::BUSY,
             format!(
@@ -168,7 +171,7 @@ pub(crate) async fn acquire(
     }
 }
 
-/// One of the locks that a `fencelock` around this one holds.
+/// One of the locks that an outer `fencelock` holds.
 async fn outer_lock(store: &Store, run: &Run) -> Option<DistributedLock> {
     for key in &run.keys {
         let lock = store.locks.lock(key);
@@ -188,7 +191,7 @@ fn first_lock(store: &Store, run: &Run) -> DistributedLock {
         .with_options(options(store.backend.capabilities(), run))
 }
 
-/// `None` if the period is done.
+/// Acquires the locks. Returns `None` if the job has already succeeded in this period.
 async fn take(
     store: &Store,
     run: &Run,
@@ -238,7 +241,8 @@ async fn busy_job(store: &Store, run: &Run, period: &Period, busy: &LockError) -
     let message = match runs.iter().find(|it| it.state == JobState::Running) {
         _ if is_covered => format!("the job for {period} is running: {busy}"),
         Some(other) => format!(
-            "the job for {period} does not start, because that for {} still runs since {}: {busy}",
+            "the job for {period} does not start, because the job for {} has been running \
+             since {}: {busy}",
             other.period, other.since
         ),
         None => format!("the job for {period} does not start: {busy}"),
@@ -280,8 +284,8 @@ impl Held {
         }
     }
 
-    /// Releases the locks, or uses up the period. The error is that of a release. A job that
-    /// `was_stopped` gives its start back if it has failed.
+    /// Releases the locks, or uses up the period. Only a failed release returns an error. If a job
+    /// `was_stopped` and has failed, its start does not count towards `--max-starts`.
     pub(crate) async fn end(
         self,
         store: &Store,
@@ -326,14 +330,14 @@ impl Held {
     }
 }
 
-/// Keeps the locks for the rest of the time of `--every`.
+/// Keeps the locks for the rest of the `--every` interval.
 async fn keep(
     store: &Store,
     run: &Run,
     locks: LockSetGuard,
     interval: Duration,
 ) -> Result<(), LockError> {
-    // A schedule does not start each run at exactly the same time of the day or hour.
+    // Expire 1 % early, because a scheduler may start the next run slightly ahead of the interval.
     let time = interval.saturating_sub(divide(interval, 100));
     log::step(&format_args!(
         "keeping the lock until {} after its grant",
@@ -343,7 +347,8 @@ async fn keep(
     // Other holders of a semaphore may still run.
     if run.at_most.is_none_or(|holders| holders == 1) {
         for key in &run.keys {
-            // The note is only for `status --all`, and the user may lack the right to write it.
+            // The note is only for `status --all`, and the user may lack the permission to write
+            // it.
             if store.locks.lock(key).note_as_kept().await.is_err() {
                 break;
             }

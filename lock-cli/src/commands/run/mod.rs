@@ -1,5 +1,5 @@
-//! `fencelock run` and `fencelock lead`: take the lock, run the command while the lock is held, and
-//! release the lock. A leader does that again if it has lost its lock.
+//! `fencelock run` and `fencelock lead`: acquire the lock, run the command while the lock is held,
+//! and release the lock. `lead` starts over after it loses the lock.
 
 mod environment;
 mod held;
@@ -28,8 +28,7 @@ use crate::supervisor::orphan;
 use crate::supervisor::signals::Signals;
 use crate::supervisor::terminal::end_as_interrupted;
 
-/// How often the enforcer gets the current deadline: this often per ttl, with a pause between these
-/// bounds.
+/// How many times per ttl the enforcer gets the current deadline, and the bounds of that interval.
 const UPDATES_PER_TTL: u32 = 20;
 const UPDATE_INTERVAL: (Duration, Duration) = (Duration::from_millis(25), Duration::from_secs(1));
 
@@ -54,9 +53,9 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     check_times(run)?;
     check_names(run)?;
     environment::check_size(run)?;
-    // Before connecting, which may take until the next period.
+    // Determine the period first, because connecting may last into the next period.
     let period = held::period(run)?;
-    // Waiting for a lock includes waiting for its store.
+    // `--wait` also covers a store that is not reachable yet.
     let connecting = if run.one_attempt || run.wait.is_zero() {
         Connecting::Now
     } else {
@@ -70,7 +69,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         Err(signal) => return Ok(exit::of_signal(signal.as_raw())),
     };
     if let Some(timeout) = run.hold.op_timeout {
-        // For the requests beside those of the lock itself, such as the note of `--every`.
+        // Apply the timeout to auxiliary requests too, such as writing the note of `--every`.
         store.locks = store.locks.with_ttl(run.hold.ttl).with_op_timeout(timeout);
     }
     let _listing = run.keys.first().filter(|_| run.is_listed).map(|name| {
@@ -90,7 +89,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
             break result;
         }
     };
-    // Until this has ended, the library repeats releases that got no answer.
+    // The shutdown retries any release that got no response.
     let cleanup = store.locks.shutdown();
     let is_free = match &result {
         Ok(Ended::Lost) => timeout(CLEANUP_AFTER_LOSS, cleanup).await.is_ok(),
@@ -98,7 +97,10 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     };
     let (code, released) = match result? {
         Ended::Exited(code, _) if store.locks.__has_unrecorded_job() => {
-            print_error(&"the job may run again after a day: the store has not prolonged its note");
+            print_error(
+                &"the job may run again after a day: the store did not extend the record of its \
+                  success",
+            );
             return Ok(code);
         }
         Ended::Exited(code, released) => (code, released),
@@ -114,13 +116,13 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     if let Some(error) = released.err().filter(|_| !is_free) {
         print_error(&format_args!(
             "the command has ended, but its release is not confirmed, so the lock may stay busy \
-             until its ttl ends: {error}"
+             until it expires: {error}"
         ));
     }
     Ok(code)
 }
 
-/// Refuses an invalid key or label before anything is sent.
+/// Rejects an invalid key or label before anything is sent.
 fn check_names(run: &Run) -> Result<(), LockError> {
     for name in &run.keys {
         LockKey::with_prefix(&run.store.prefix, name)?;
@@ -128,7 +130,7 @@ fn check_names(run: &Run) -> Result<(), LockError> {
     Owner::fresh(Some(&run.label())).map(drop)
 }
 
-/// Refuses options that leave the command no time to run or to end.
+/// Rejects options that leave the command no time to run or to exit.
 fn check_times(run: &Run) -> Result<(), Failure> {
     let (ttl, grace) = (run.hold.ttl, run.hold.grace());
     let (least, most) = (MARGIN.0.saturating_mul(2), divide(ttl, 2));
@@ -157,7 +159,7 @@ fn check_times(run: &Run) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Why the job's processes must be ended.
+/// Why the job's processes must be terminated.
 enum Outcome {
     /// The command itself has exited.
     Exited(ExitStatus),
@@ -167,9 +169,10 @@ enum Outcome {
 
 /// How a run has ended.
 enum Ended {
-    /// With this exit code. The release of the lock can have failed.
+    /// The command exited with this code. The second field is the result of releasing the lock.
     Exited(u8, Result<(), LockError>),
-    /// With this exit code, while the success of the job is recorded in the background.
+    /// The command exited with this code, and its success is still being recorded in the
+    /// background.
     Recording(u8),
     /// The lock was lost.
     Lost,
@@ -187,7 +190,8 @@ async fn hold(
     let plan = Plan {
         command: &run.hold.command,
         environment: environment(run, &guard),
-        // A resource would take the token of an outer lock for that of this one.
+        // If this store has no tokens, the command must not mistake an outer lock's token for its
+        // own.
         not_inherited: &[environment::TOKEN],
         orphan: orphan::message(run, store),
         grace,
@@ -201,18 +205,20 @@ async fn hold(
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
     let (mut exited_at, mut is_cut_off) = (None, false);
     let outcome = loop {
-        // The deadline of a lost lock is now, so the command would get SIGKILL without SIGTERM.
+        // Do not send the deadline of a lost lock. It has already passed, so the command would get
+        // SIGKILL without a SIGTERM first.
         let latest = deadline(&guard);
         if guard.check().is_ok() {
             running.set_deadline(latest).await?;
         }
         if let Some(status) = running.exited() {
-            // After an exit by itself, a step such as `>(xz)` gets time to finish its output.
+            // After a normal exit, background processes such as `>(xz)` get the grace period to
+            // finish their output. After a signal, they do not.
             if signals.must_end || status.signal().is_some() || running.has_ended() {
                 is_cut_off = signals.must_end && exited_at.is_some();
                 break Outcome::Exited(status);
             }
-            // A lock that ends soon leaves no time for that.
+            // Stop waiting for them after the grace period, or if the lock is about to expire.
             is_cut_off = exited_at.get_or_insert_with(Moment::now).elapsed() >= grace
                 || guard.remaining() <= grace.saturating_add(interval);
             if is_cut_off {
@@ -232,19 +238,20 @@ async fn hold(
         }
     };
     let was_held_too_long = is_held_too_long(run, &start);
-    // A service manager signals the command too, which may have ended before this process saw it.
+    // Drain pending signals. A service manager signals the command too, so the command may have
+    // exited before this process saw its own signal.
     while let Some(signal) = signals.pending().await {
         running.receive(signal);
     }
     // After SIGTERM, many programs exit with 0 although their work is not done.
     let was_stopped = signals.was_interrupted && !run.hold.signal_command_only;
-    // The store may recover while the command ends.
+    // Read the error first, because the store may recover while the command is terminated.
     let last_error = store.backend.last_error();
     running.end().await;
     let mut is_loss_reported = false;
     // The lock is renewed until the whole job is gone.
     let in_time = loop {
-        // A job that cannot be ended may run for hours, so the report cannot wait for its end.
+        // A job that cannot be killed may run for hours, so report the loss immediately.
         if !is_loss_reported
             && let Some(reason) = match &outcome {
                 Outcome::Lost(reason) => Some(reason.clone()),
@@ -296,15 +303,16 @@ async fn hold(
             }
             let failure = failure_of(status, was_stopped);
             let records_success = failure.is_none() && guard.period().is_some();
-            // systemd stops a whole service after the kernel has killed a process of it for a lack
-            // of memory. That run must count towards --max-starts.
+            // systemd stops the whole service after the OOM killer has killed one of its processes.
+            // That run must still count towards --max-starts.
             let was_killed = code_of(status) == exit::of_signal(Signal::KILL.as_raw());
             let gives_start_back = signals.was_interrupted && !was_killed;
             let end = Box::pin(guard.end(store, run, failure, gives_start_back));
             if !records_success {
                 return Ok(Ended::Exited(code, end.await));
             }
-            // The record can take minutes. After a signal, the shutdown limits that time.
+            // Recording the success can take minutes. After a signal, the shutdown limits that
+            // time.
             if !signals.must_end {
                 return Ok(match signals.unless_ended(end).await {
                     Ok(released) => Ended::Exited(code, released),
@@ -323,7 +331,8 @@ async fn hold(
         Outcome::Exited(_) => (loss_reason(run, &guard, &start), "ended the command"),
         Outcome::Lost(reason) => (reason, "ended the command"),
     };
-    // Printed only now, because a slow reader of standard error blocks this process.
+    // Print only after the job is gone, because a slow reader of standard error blocks this
+    // process.
     if is_loss_reported {
         print_error(&"the job has ended now, but may have run without the lock");
     } else {
@@ -335,8 +344,8 @@ async fn hold(
             Failure::from(error)
         ));
     }
-    // The store may still have the entry, which is released in the background. A store that fails
-    // is not waited for.
+    // The store may still have the entry, which is released in the background. Wait for the job's
+    // failure to be recorded only if the store is healthy.
     if let Held::Job(job) = guard {
         let limit = store
             .backend
@@ -354,8 +363,8 @@ async fn hold(
 
 /// Whether a command that has run since `start` must end because of `--hold-at-most`.
 fn is_held_too_long(run: &Run, start: &Moment) -> bool {
-    // The command gets SIGTERM one grace before the limit, when the guard does not report it yet.
-    // The enforcer does not know the limit, and can be one update ahead.
+    // The command gets SIGTERM one grace period before the limit, when the guard does not report it
+    // yet. The enforcer does not know the limit, and can be one update ahead.
     let early = run.hold.grace().saturating_add(UPDATE_INTERVAL.1);
     let is_over = |limit| start.elapsed().saturating_add(early) >= limit;
     run.hold.hold_at_most.is_some_and(is_over)

@@ -1,4 +1,4 @@
-//! How a `fencelock` inside the command learns which locks it runs under.
+//! Lets a nested `fencelock` detect the locks that the outer ones hold, to avoid a deadlock.
 
 use std::env;
 use std::time::Duration;
@@ -15,14 +15,14 @@ pub(crate) const TOKENS: &str = "FENCELOCK_TOKENS";
 /// The variable with the prefix of the innermost of these locks.
 pub(crate) const PREFIX: &str = "FENCELOCK_PREFIX";
 
-/// Whether a `fencelock run` that has started this process holds the lock. If the store does not
-/// answer, it is asked again: after a wrong "no", this process would wait for itself.
+/// Whether an outer `fencelock run` holds the lock. Transient errors are retried, because a false
+/// negative would deadlock this process.
 pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run) -> bool {
     let Ok(marks) = env::var(TOKENS) else {
         return false;
     };
-    // `--key a:b` and `--prefix a: --key b` are one lock, but each prefix has its own counter of
-    // tokens. So the counter that the outer command uses is read too.
+    // `--key a:b` and `--prefix a: --key b` are one lock, but each prefix has its own token
+    // counter. So also read the lock with the outer command's prefix.
     let prefix = env::var(PREFIX).unwrap_or_default();
     let name = lock.key().as_str().strip_prefix(prefix.as_str());
     let name = name.filter(|_| prefix != lock.key().prefix());
@@ -48,11 +48,12 @@ pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run)
     false
 }
 
-/// Identifies a grant, also among locks with the same key at several servers: the fencing token,
-/// and a hash, so that a command cannot read the keys of outer locks.
+/// Identifies a grant, even among locks with the same key on different servers. A mark consists of
+/// the fencing token and a hash of the key, which hides the keys of outer locks from the command.
 pub(crate) fn mark(run: &Run, key: &LockKey, token: FencingToken, label: &str) -> String {
-    // Without the server's clock, every counter begins at 1, so the label counts too. With it, a
-    // lock can have several holders, and only one label is known.
+    // Without the server's clock, every counter starts at 1, so the hash includes the label too.
+    // With the clock, it must not: a lock can then have several holders, and `status` returns only
+    // one label.
     let label = if run.store.without_server_clock {
         label
     } else {
