@@ -5,8 +5,9 @@
 //! 3. [One whole service](crate::guide::service): locks, a leader and a daily job.
 //! 4. [Production](crate::guide::production): a deployment checklist, and the graceful stop.
 //!
-//! The other pages are for looking things up. To run the guide's examples, enable the feature
-//! `memory`.
+//! The other pages are for looking things up. If something goes wrong, start with
+//! [Troubleshooting](crate::guide::troubleshooting). To run the guide's examples, enable the
+//! feature `memory`.
 
 // A page links to the files of the others. `links.txt` defines the same labels first, as paths
 // of rustdoc, and the first definition of a label counts.
@@ -84,6 +85,10 @@ pub mod testing {}
 #[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/operations.md")]
 pub mod operations {}
+
+#[doc = include_str!("guide/links.txt")]
+#[doc = include_str!("guide/troubleshooting.md")]
+pub mod troubleshooting {}
 
 #[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/guarantees.md")]
