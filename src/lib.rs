@@ -32,7 +32,7 @@
 //!
 //! | Page | Content |
 //! |---|---|
-//! | [`guide`] | [names, options and features](guide::options), [leader election](guide::leader_election), [scheduled jobs](guide::scheduled_jobs), [read-write locks and semaphores](guide::read_write_locks), [fairness](guide::fairness), [timeouts](guide::timeouts), [testing](guide::testing), [stores](guide::stores) and more |
+//! | [`guide`] | [names, options and features](guide::options), [leader election](guide::leader_election), [scheduled jobs](guide::scheduled_jobs), [read-write locks and semaphores](guide::read_write_locks), [fairness](guide::fairness), [timeouts](guide::timeouts), [testing](guide::testing), [stores](guide::stores), [troubleshooting](guide::troubleshooting) and more |
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |

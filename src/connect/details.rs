@@ -16,8 +16,17 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 const AGE_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Store {
-    /// For operators: returns each holder of the lock `key`, and its waiters. The
-    /// [guide](crate::guide::operations#holders-and-waiters) says what each store knows.
+    /// For operators: returns each holder of the lock `key`, and its waiters.
+    ///
+    /// The age of a holder counts from the store's grant to the process, even after renewals,
+    /// hand-offs and `keep_for`. It is unknown on etcd, and on Redis with `without_server_clock` or
+    /// native commands. For a shared lock on Redis, it is an upper bound. On MySQL, MongoDB,
+    /// Kubernetes and object stores, the clocks of the holder and the operator must agree.
+    ///
+    /// Only the waiters in the store's queue are known, and without their labels. Redis and
+    /// PostgreSQL report how long they have waited, and etcd, files and memory do not. The other
+    /// stores report no waiters. All tasks of a process that wait for an exclusive lock count as
+    /// one waiter.
     ///
     /// A quorum reports the holder that a majority agrees on, with an upper bound on its age. It
     /// reports neither waiters nor a fencing token.

@@ -5,7 +5,7 @@
 //! | `urls.rs` | finding the URLs in a text that a person has written |
 //! | `kind.rs` | choosing a kind of store by the scheme, and opening it. `STORES` in `lib.rs` lists all kinds |
 //! | `store.rs` | the result |
-//! | `details.rs`, `check.rs` | its methods for operators. `concurrent.rs` queries the stores of a quorum concurrently |
+//! | `details.rs`, `check.rs` | its methods for operators |
 
 mod check;
 mod details;

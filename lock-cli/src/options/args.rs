@@ -264,6 +264,7 @@ mod tests {
             (read("../README.md"), 6),
             (read("../src/guide/leader-election.md"), 1),
             (read("../src/guide/operations.md"), 2),
+            (read("../src/guide/troubleshooting.md"), 2),
         ] {
             // In Markdown, commands are in a code block or between backticks. `#` starts a comment.
             let parts = text.lines().flat_map(|line| line.split(['`', '#']));

@@ -169,7 +169,7 @@ Waiting for the lock:
   Commands get the lock in FIFO order. So a command with --shared also waits behind an earlier
   command that needs the lock exclusively. There is no FIFO order on a quorum, on MongoDB, on
   Kubernetes, on an object store, on Redis without the permissions for the queue, on PostgreSQL
-  before its table is migrated or behind a pooler without --wakeup-url, and right after an outage.
+  before its table is migrated, and right after an outage.
   In these cases, the first command that finds the lock free gets it.
 
   A nested fencelock makes only one attempt for a lock that the outer one holds, because waiting

@@ -25,7 +25,7 @@ pub struct LockDetails {
     /// cannot read it.
     ///
     /// The tasks of one process that wait for an exclusive lock count as one waiter. A waiter
-    /// without wake-ups is not in the queue.
+    /// without wake-ups may not be in the queue.
     pub waiters: Option<Vec<WaiterDetails>>,
     /// How many further waiters the store has not described.
     pub more_waiters: u32,
