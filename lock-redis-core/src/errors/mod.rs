@@ -33,7 +33,7 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
             };
             let advice = "check user and password (in a URL, a password without a user is written \
                           `:password@`)";
-            return BackendError::new(kind, format!("{address} refused the credentials"))
+            return BackendError::new(kind, format!("{address} rejected the credentials"))
                 .with_cause(failure.cause())
                 .with_advice(advice);
         }
@@ -45,7 +45,7 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     let advice = if failure.is_unknown_command() && why.contains("SELECT") {
         " (if it is a sentinel, write redis-sentinel://host?sentinelServiceName=NAME)"
     } else if failure.server_error().is_some_and(is_no_cluster) {
-        " (write redis:// in place of redis-cluster://, or rediss:// with TLS)"
+        " (write redis:// instead of redis-cluster://, or rediss:// with TLS)"
     } else {
         ""
     };
@@ -56,7 +56,7 @@ pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
 /// The error if connecting to `server` took longer than `limit`. Nothing was applied.
 pub(crate) fn no_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
     BackendError::transient(format!(
-        "cannot connect to {server}: no answer within {limit:?}"
+        "cannot connect to {server}: no response within {limit:?}"
     ))
 }
 
@@ -65,7 +65,7 @@ pub(crate) fn no_connection_within(server: impl fmt::Display, limit: Duration) -
 pub(crate) fn no_tls_connection_within(server: impl fmt::Display, limit: Duration) -> BackendError {
     let silence = no_connection_within(server, limit);
     BackendError::transient(format!(
-        "{silence} (if this port has no TLS, write redis:// in place of rediss://)"
+        "{silence} (if this port has no TLS, write redis:// instead of rediss://)"
     ))
 }
 
@@ -76,8 +76,8 @@ pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError
         // Not transient, because the keys stay on the other node.
         Some(text) if !failure.may_be_resent() && is_from_cluster(text) => {
             BackendError::permanent(format!(
-                "the server is a node of a cluster, and other nodes have some of the keys: write redis-cluster:// \
-                 in place of redis://, or rediss-cluster:// with TLS: {}",
+                "the server is a node of a cluster, and other nodes have some of the keys: write \
+                 redis-cluster:// instead of redis://, or rediss-cluster:// with TLS: {}",
                 sanitize(text)
             ))
         }
@@ -93,7 +93,7 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     let (kind, message) = match failure.kind() {
         _ if about_credentials => (
             Permanent,
-            "the server refused the credentials: check user and password".to_owned(),
+            "the server rejected the credentials: check user and password".to_owned(),
         ),
         FailureKind::ServerError if is_subscribers_only(failure.text()) => (
             Permanent,
@@ -110,15 +110,15 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
                 Unknown
             };
             let cure = if text.contains("to access") {
-                " (if the user's keys have a prefix, give that by `with_prefix` or `--prefix`)"
+                " (if the user's keys have a prefix, set it with `with_prefix` or `--prefix`)"
             } else {
                 ""
             };
-            (kind, format!("the server answered: {text}{cure}"))
+            (kind, format!("the server responded: {text}{cure}"))
         }
         FailureKind::NotSent => (Transient, format!("cannot connect: {text}")),
         FailureKind::Rejected => (Permanent, format!("cannot connect: {text}")),
-        FailureKind::Timeout => (Unknown, "the server did not answer in time".to_owned()),
+        FailureKind::Timeout => (Unknown, "the server did not respond in time".to_owned()),
         _ => (Unknown, format!("the connection failed: {text}")),
     };
     // A server may have accepted an earlier copy of the request. A missing permission or a wrong
@@ -156,7 +156,7 @@ pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
         _ => "",
     };
     let text = sanitize(text);
-    BackendError::new(kind, format!("the server refused {command}: {text}")).with_advice(advice)
+    BackendError::new(kind, format!("the server rejected {command}: {text}")).with_advice(advice)
 }
 
 /// The error for a reply that the script or command never returns.

@@ -48,7 +48,7 @@ impl<C: Client> Backend<C> {
                 format!("with {policy}, a full server evicts locks, and they get a second holder"),
                 "set maxmemory-policy noeviction, or keep the locks on a server of their own",
             ),
-            Ok(Eviction::Unknown) => unknown(&"the server does not say whether it evicts locks"),
+            Ok(Eviction::Unknown) => unknown(&"the server does not report whether it evicts locks"),
             Err(error) => unknown(&error),
         }
     }

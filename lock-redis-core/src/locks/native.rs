@@ -95,8 +95,9 @@ impl<C: Client> Native<C> {
             // Detect a missing command or permission now instead of at the release. Use a new owner
             // so that nothing is deleted: an earlier copy of this request may have acquired the
             // lock.
-            let stranger = Owner::fresh(None)
-                .map_err(|error| BackendError::permanent("no randomness").with_source(error))?;
+            let stranger = Owner::fresh(None).map_err(|error| {
+                BackendError::permanent("cannot generate random numbers").with_source(error)
+            })?;
             let deleted = self.delete(key, stranger.expose(), &[]).await?.remove(0);
             if let Err(failure) = deleted
                 && !failure.is_wrong_type()

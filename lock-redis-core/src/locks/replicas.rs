@@ -114,7 +114,7 @@ impl<C: Client> Replicas<C> {
         let written = replies.written.map_err(failed)?;
         if ScriptReply::parse(&written, &grant.fence)?.ownership()? != Ownership::Held {
             return Err(BackendError::transient(
-                "the lock was granted, but its entry was gone before a replica had it",
+                "the lock was granted, but its entry was gone before it was replicated",
             ));
         }
         let min = self.min;

@@ -95,7 +95,7 @@ impl ScriptReply {
             ))),
             "failed" => Err(refused(&text(1), &text(2))),
             "left" => Err(BackendError::unknown(format!(
-                "the attempt failed, but its entry may remain until the ttl ends: {}",
+                "the attempt failed, but its entry may remain until the ttl expires: {}",
                 refused(&text(1), &text(2))
             ))),
             _ => Err(errors::unexpected_reply()),
@@ -145,7 +145,7 @@ impl ScriptReply {
             // Not from a script: see `Reply::after_earlier_copy`.
             b'u' => Ok(Some(Self::Unsettled)),
             b'?' => Err(BackendError::unknown(
-                "the attempt failed, but its entry may remain until the ttl ends",
+                "the attempt failed, but its entry may remain until the ttl expires",
             )),
             _ => Err(errors::unexpected_reply()),
         };

@@ -76,7 +76,7 @@ impl<C: Client> Session<C> {
     /// change.
     fn unless_switched<T>(&self, reply: Result<T, Failure>) -> Result<T, Failure> {
         if reply.is_ok() && self.has_switched() {
-            let text = "the sentinels have named another primary before the reply came";
+            let text = "the sentinels named another primary before the reply arrived";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
         reply

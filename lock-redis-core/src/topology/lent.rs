@@ -152,7 +152,7 @@ impl<C: Client> Routes<C> {
         };
         let reply = client.send(command).await?;
         if switch.has_happened() || !is_at_primary(client) {
-            let text = "the primary has changed before the reply came";
+            let text = "the primary changed before the reply arrived";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
         Ok(reply)
@@ -209,7 +209,8 @@ impl<C: Client> Connect for Probe<C> {
         let reason = match self.delete_over_own(&marker).await {
             Ok(reply) if reply.after_word("found").is_some() => {
                 if !self.has_same_user().await? {
-                    let reason = "the client's settings name another user than its connection has";
+                    let reason =
+                        "the client's settings name a different user than its connection uses";
                     return Ok(routes.share(&reason));
                 }
                 routes.chosen.get_or_init(|| Route::Own);
@@ -217,7 +218,7 @@ impl<C: Client> Connect for Probe<C> {
             }
             Err(failure) if !failure.is_answer() => return Err(not_chosen(&failure)),
             Ok(reply) if reply.after_word("absent").is_some() => {
-                "the client's settings lead to another database than its connection"
+                "the client's settings select a different database than its connection uses"
             }
             _ => "the server rejects a script from the user in the client's settings",
         };

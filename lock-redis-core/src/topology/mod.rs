@@ -258,7 +258,7 @@ impl<C: Client> Deployment<C> {
         Finding::tls(
             endpoint.tls,
             is_local,
-            "use TLS: write rediss in place of redis in the URL",
+            "use TLS: write rediss instead of redis in the URL",
         )
     }
 

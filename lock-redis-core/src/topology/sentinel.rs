@@ -169,7 +169,7 @@ impl<C: Client> Sentinels<C> {
             Ok(Err(failure)) if failure.is_lasting() => Err(Break(failure)),
             Ok(Err(failure)) => Err(Continue(failure)),
             Err(_) => {
-                let text = format!("no answer from {address}");
+                let text = format!("no response from {address}");
                 Err(Continue(Failure::new(FailureKind::NotSent, text)))
             }
         }

@@ -100,8 +100,8 @@ impl<C: Client> Deployment<C> {
         };
         if nodes.iter().any(is_different) {
             return Err(invalid_url(
-                "the nodes of a cluster have one user, password and database, and all or none have TLS: write \
-                 redis-cluster://user:password@host1,host2",
+                "all nodes of a cluster must have the same user, password and database, and all \
+                 or none must use TLS: write redis-cluster://user:password@host1,host2",
             ));
         }
         let is_tcp = |node: &Endpoint<_>| matches!(node.address, Address::Tcp(..));

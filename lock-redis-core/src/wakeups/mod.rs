@@ -233,7 +233,7 @@ impl Permit {
         let permit = Self(Arc::clone(count));
         if count.fetch_add(1, Ordering::Relaxed) >= max {
             return Err(BackendError::transient(format!(
-                "there are {max} subscriptions already, which is the most that this backend may have"
+                "this backend has reached its limit of {max} subscriptions"
             )));
         }
         Ok(permit)

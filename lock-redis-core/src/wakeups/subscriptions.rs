@@ -71,7 +71,7 @@ pub(super) async fn confirm<C: Client>(
     match tokio::time::timeout(timeout, answered).await {
         Ok(Ok(result)) => result,
         Ok(Err(_)) => Err(BackendError::transient(
-            "the connection for subscriptions ended",
+            "the connection for subscriptions was closed",
         )),
         Err(_) => Err(BackendError::transient(
             "the server did not confirm the subscription in time",

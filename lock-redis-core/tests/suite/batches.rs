@@ -1,5 +1,5 @@
 //! Attempts and releases that are ready at the same time: they share a request, and each has its
-//! own answer.
+//! own response.
 
 use std::pin::pin;
 use std::slice;
@@ -10,7 +10,7 @@ use futures_util::future::join_all;
 use crate::suite::support::runtimes::runtime;
 use crate::suite::support::*;
 
-/// Takes all locks at once. The first attempt meets no other one, and goes out alone.
+/// Takes all locks concurrently. The first attempt meets no other one, and goes out alone.
 async fn take_all(
     backend: &Backend,
     keys: &[LockKey],
@@ -51,7 +51,7 @@ async fn scripts(servers: &[RedisServer], backend: &Backend, keys: &[LockKey]) -
 }
 
 /// Takes and releases these locks until that happens in batches. The first attempt checks the
-/// user's permissions, and the releases after it ask whether this is one server. The answer comes
+/// user's permissions, and the releases after it ask whether this is one server. The response comes
 /// before those of the second round.
 pub async fn send_batches(backend: &Backend, keys: &[LockKey]) {
     let mine = owner();
@@ -193,7 +193,7 @@ async fn requests_for_one_lock_keep_their_order_across_batches() {
     assert!(locks.shutdown().await && entries(&server).is_empty());
 }
 
-/// The second attempt opens a batch, because the first one has no answer yet.
+/// The second attempt opens a batch, because the first one has no response yet.
 #[tokio::test]
 async fn an_attempt_that_no_other_one_joins_is_one_command() {
     let server = RedisServer::start();
@@ -285,12 +285,12 @@ async fn many_attempts_that_are_dropped_before_they_are_sent_take_nothing() {
     let dropped = take_all(&backend, &keys, &mine).now_or_never();
     assert!(dropped.is_none());
     granted(sent.await);
-    // By now the server has answered everything that was sent before.
+    // By now the server has responded to everything that was sent before.
     assert!(backend.inspect(&first).await.unwrap().is_some());
     assert_eq!(entries(&server), ["first"]);
 }
 
-/// The server refuses a script as a whole if the user may not access one of its keys.
+/// The server rejects a script as a whole if the user may not access one of its keys.
 #[tokio::test]
 async fn a_key_that_the_user_may_not_access_fails_alone() {
     let server = RedisServer::start();

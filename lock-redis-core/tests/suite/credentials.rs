@@ -69,7 +69,7 @@ async fn a_lock_is_lost_at_its_deadline(
     sleep(300 * MS).await;
     revoke_access();
     let (start, left) = (Moment::now(), guard.remaining());
-    // The refusal may pass, so a caller gets its error at the end of its wait.
+    // The rejection may pass, so a caller gets its error at the end of its wait.
     let brief = client.lock("free").with_wait(SECOND);
     for result in [brief.acquire().await, brief.try_acquire().await] {
         let error = result.unwrap_err();

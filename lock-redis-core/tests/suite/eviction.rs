@@ -41,7 +41,7 @@ async fn may_evict_sends_nothing_that_the_user_may_not_send() {
 #[tokio::test]
 async fn without_an_answer_it_is_unknown_whether_locks_may_be_evicted() {
     let server = server_with_eviction("100mb", "allkeys-lru");
-    // ElastiCache Serverless refuses scripts without a key, and so do proxies that choose the
+    // ElastiCache Serverless rejects scripts without a key, and so do proxies that choose the
     // server by the key.
     let proxy = Proxy::start(server.port()).await;
     let refused = "-ERR Lua scripts without any input keys are not supported.\r\n";

@@ -41,7 +41,7 @@ async fn connecting_to_a_server_that_does_not_answer_ends_with_the_timeout() {
 #[tokio::test]
 async fn a_call_without_an_answer_has_an_unknown_outcome() {
     let server = RedisServer::start();
-    // A client without an answer gives up its connection, and cannot open another one.
+    // A client without a response gives up its connection, and cannot open another one.
     let renewing = impatient_client(&server.url()).await;
     let taking = impatient_client(&server.url()).await;
     let patient = connected(server.url()).await;
@@ -256,7 +256,7 @@ fn connecting_on_a_runtime_without_io_is_an_error_that_says_so() {
             .unwrap_err()
     };
     // On a slow machine, time may run out first.
-    let is_in_time = |error: &BackendError| !error.to_string().contains("no answer");
+    let is_in_time = |error: &BackendError| !error.to_string().contains("no response");
     let error = (0..5).map(|_| connect()).find(is_in_time).unwrap();
     assert_error(&error, BackendErrorKind::Transient, "enable_all");
 }
@@ -266,7 +266,7 @@ async fn acquire_waits_while_the_server_loads_its_data() {
     if !has_redis_7() {
         return;
     }
-    // It would take 8 s, and it answers between two keys.
+    // It would take 8 s, and it responds between two keys.
     let slow = "--key-load-delay 8000 --loading-process-events-interval-bytes 1024";
     let options = RedisOptions::new().with_args(slow.split(' '));
     let mut server = options.start();

@@ -147,7 +147,7 @@ async fn the_first_error_names_a_command_that_the_server_does_not_have() {
         let server = server_without(command);
         let backend = connected(server.url()).await;
         let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
-        let refused = format!("refused {command}: ");
+        let refused = format!("rejected {command}: ");
         assert_error(&error, BackendErrorKind::Permanent, &refused);
         let text = error.to_string();
         assert_eq!(text.contains("`without_wakeups`"), is_optional, "{text}");
@@ -204,7 +204,7 @@ async fn servers_before_redis_7_name_a_missing_command_too() {
         let port = rewriting(&server.url(), |request| run_behind(BEFORE_REDIS_7, request));
         let backend = connected(format!("redis://127.0.0.1:{port}")).await;
         let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
-        let refused = format!("refused {command}: ");
+        let refused = format!("rejected {command}: ");
         assert_error(&error, BackendErrorKind::Permanent, &refused);
     }
 }
@@ -259,7 +259,7 @@ mod deployments {
         let same = [key("{a}1"), key("{a}2")];
         send_batches(&backend, &same).await;
         take(&backend, &keys[0], &mine).await;
-        // The second and the third share a request, which the server refuses.
+        // The second and the third share a request, which the server rejects.
         let others = [&same[0], &keys[1], &same[1]];
         join_all(others.map(|key| take(&backend, key, &mine))).await;
         renew_both(&backend, &keys, &mine).await;

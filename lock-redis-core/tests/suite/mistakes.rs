@@ -32,7 +32,7 @@ async fn a_lazy_client_names_a_wrong_password_a_wrong_database_and_a_closed_port
     let cluster = cfg!(feature = "cluster").then_some("redis-cluster");
     for scheme in ["redis"].into_iter().chain(cluster) {
         let wrong_password = url(scheme, "very-secret-not", &open);
-        assert_calls_fail(wrong_password, Permanent, "refused the credentials").await;
+        assert_calls_fail(wrong_password, Permanent, "rejected the credentials").await;
         assert_calls_fail(url(scheme, SECRET, &closed), Transient, "refused").await;
     }
     assert_calls_fail(url("redis", SECRET, &open) + "/99", Permanent, "DB index").await;

@@ -6,7 +6,7 @@ use lock_testkit::LeakCheck;
 
 use crate::suite::support::*;
 
-/// How many requests of one client are under way at once.
+/// How many requests of one client are in flight concurrently.
 const AT_ONCE: usize = 50;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -192,7 +192,7 @@ async fn no_error_of_a_call_shows_a_password_or_an_owner() {
     failing("it has gone").await;
 }
 
-/// A refusal may come at any time between the other answers.
+/// A rejection may come at any time between the other responses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_refused_channel_does_not_affect_other_subscriptions() {
     let server = RedisServer::start();
@@ -224,9 +224,9 @@ async fn a_refused_channel_does_not_affect_other_subscriptions() {
 #[tokio::test]
 async fn the_documented_rights_are_sufficient() {
     let server = RedisServer::start();
-    // An older server tells only by a refusal that the user may not use the queue.
+    // An older server tells only by a rejection that the user may not use the queue.
     let expected = Vec::from_iter(server.is_before_redis_7().then_some("zadd"));
-    // With the optional permissions too, the server refuses nothing else.
+    // With the optional permissions too, the server rejects nothing else.
     server.add_user("quiet", "pw", &format!("{LEAST_RIGHTS} {RIGHTS_TO_ASK}"));
     use_everything(&server.url_for("quiet", "pw")).await;
     assert_eq!(all_refusals(&server), expected);

@@ -145,7 +145,7 @@ async fn an_unresponsive_subscription_is_replaced_and_its_waiters_are_woken() {
     .await;
 }
 
-/// The connection is checked every 5 s. The answer must not be taken for something else, or for
+/// The connection is checked every 5 s. The response must not be taken for something else, or for
 /// silence.
 #[tokio::test]
 async fn pings_do_not_replace_a_subscription_that_answers() {

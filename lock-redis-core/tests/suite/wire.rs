@@ -45,7 +45,7 @@ async fn a_holder_trusts_a_longer_entry_only_for_its_ttl() {
     works(&lock).await;
 }
 
-/// The answer to a ticket names the reason, also where nothing is known of the new holder: no
+/// The response to a ticket names the reason, also where nothing is known of the new holder: no
 /// label, no ttl, no token.
 #[tokio::test]
 async fn resuming_a_ticket_distinguishes_a_foreign_value_from_a_missing_one() {

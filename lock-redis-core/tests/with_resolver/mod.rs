@@ -69,7 +69,7 @@ async fn trying_resp2_needs_no_second_lookup() {
 #[tokio::test]
 async fn subscribing_behind_sentinels_needs_one_lookup_of_the_primary() {
     let server = RedisServer::start();
-    // Answers like a sentinel.
+    // Responds like a sentinel.
     let sentinel = Proxy::start(server.port()).await;
     let questions = sentinel.on(Match::command(["SENTINEL"])).always();
     let primary = "*2\r\n$12\r\nname.invalid\r\n$4\r\n6379\r\n";

@@ -83,7 +83,7 @@ pub(crate) fn parse<S: Clone>(
         }
         if matches!(kind, Kind::Cluster | Kind::Sentinel) && names_host(credentials) {
             return Err(invalid_url(
-                "all hosts of a list have the same user and password: write \
+                "all hosts of a list must have the same user and password: write \
                  redis-cluster://user:password@host1,host2, and `%40` for an `@` in a password",
             ));
         }
@@ -132,7 +132,8 @@ pub(crate) fn parse<S: Clone>(
     };
     if parameters.password.is_some() && settings.credentials.is_some() {
         return Err(invalid_url(
-            "it has a password, although another one is fetched for each connection: write redis://user@host:6379",
+            "it has a password, although a credentials callback provides one for each connection: \
+             write redis://user@host:6379",
         ));
     }
     // Without a password, the client libraries would connect as the default user.
@@ -362,8 +363,8 @@ fn replacement(parameter: &str) -> Option<&'static str> {
         Some("it names the database in an unknown way: write redis://host:6379/1")
     } else if parameter.ends_with("prefix") || parameter.ends_with("namespace") {
         Some(
-            "it has a prefix for keys: write redis://host:6379, and give the prefix by \
-             `with_prefix` or `--prefix`",
+            "it has a key prefix: write redis://host:6379, and set the prefix with `with_prefix` \
+             or `--prefix`",
         )
     } else if parameter == "auth" {
         Some("it has a password in an unknown place: write redis://user:password@host:6379")

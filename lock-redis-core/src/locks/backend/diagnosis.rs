@@ -36,7 +36,7 @@ impl<C: Client> Backend<C> {
                 findings.extend(hosts.filter(Finding::is_failure));
                 return findings;
             }
-            findings.push(Finding::passed("connection", format!("{self} answers")));
+            findings.push(Finding::passed("connection", format!("{self} responds")));
             findings.extend(deployment.diagnose_hosts().await);
             findings.push(deployment.diagnose_tls());
         }
@@ -100,7 +100,7 @@ impl<C: Client> Backend<C> {
             Err(error) => return unknown_rights(&error),
         }
         if self.is_ordered() && !self.has_queues() {
-            let text = "waiters are served in no order, and locks cannot be shared";
+            let text = "waiters are not served in FIFO order, and locks cannot be shared";
             let advice = "give the user +zadd +zcard +zrangebyscore +zrem +zscore +zcount +zrange \
                           +pexpireat, and all channels of the prefix";
             return rights(Verdict::Warning, text, advice);

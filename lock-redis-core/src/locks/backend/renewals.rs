@@ -44,7 +44,8 @@ impl<C: Client> Backend<C> {
         let requests = batches.iter().map(|it| self.renew_batch(it, &answers));
         let has_answer = || answers.iter().any(|answer| answer.get().is_some());
         await_renewals(renewals, join_all(requests), has_answer).await;
-        let silence = || Err(self.request_failed(&Failure::new(FailureKind::Timeout, "no answer")));
+        let silence =
+            || Err(self.request_failed(&Failure::new(FailureKind::Timeout, "no response")));
         let answers = answers.into_iter().map(Answer::into_inner);
         answers.map(|it| it.unwrap_or_else(silence)).collect()
     }

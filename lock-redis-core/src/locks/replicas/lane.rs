@@ -65,7 +65,7 @@ impl<C: Client> Lane<C> {
         let timeout = request.timeout;
         let group = request.redirected_slot;
         let Some(replies) = self.batches.join(group, request, &self, Self::send_batch) else {
-            return Err(BackendError::transient("the runtime has ended"));
+            return Err(BackendError::transient("the runtime has shut down"));
         };
         tokio::select! {
             biased;

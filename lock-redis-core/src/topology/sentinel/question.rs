@@ -57,12 +57,12 @@ impl<C: Client> Question<C> {
                 None => (false, "sent an unexpected reply".to_owned()),
             },
             Err(failure) if failure.is_about_credentials() => {
-                let advice = "sentinels have their own, in their URLs or in `sentinelUsername` \
-                              and `sentinelPassword`";
-                (true, format!("refused the credentials: {advice}"))
+                let advice = "sentinels have their own credentials, in their URLs or in \
+                    `sentinelUsername` and `sentinelPassword`";
+                (true, format!("rejected the credentials: {advice}"))
             }
             Err(failure) => (failure.is_lasting(), format!("failed: {}", failure.text())),
-            Ok(None) => (false, "does not answer".to_owned()),
+            Ok(None) => (false, "does not respond".to_owned()),
         };
         let kind = if is_lasting {
             FailureKind::Rejected
@@ -76,7 +76,7 @@ impl<C: Client> Question<C> {
 
 /// The failure if no sentinel has returned a response or an error.
 pub(super) fn no_answer() -> Failure {
-    Failure::new(FailureKind::NotSent, "no sentinel answers")
+    Failure::new(FailureKind::NotSent, "no sentinel responds")
 }
 
 fn address(reply: &Reply) -> Option<Address> {

@@ -91,7 +91,12 @@ impl<C: Client> Watcher<C> {
 
     /// Starts the task if it does not run.
     fn start(&self) -> Result<(), Failure> {
-        let no_thread = || Failure::new(FailureKind::NotSent, "the system has no thread left");
+        let no_thread = || {
+            Failure::new(
+                FailureKind::NotSent,
+                "cannot start the library's background thread",
+            )
+        };
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let (process, state) = (std::process::id(), Arc::clone(&self.state));
         let parent = self.process.swap(process, Ordering::Relaxed);

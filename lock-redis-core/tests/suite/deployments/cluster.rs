@@ -1,5 +1,5 @@
 //! Redis Cluster: locks wherever their key lies, also while its slot moves or a node does not
-//! answer.
+//! response.
 
 use futures_util::future::join_all;
 use lock_testkit::server::RedisCluster;
@@ -206,7 +206,7 @@ async fn an_unresponsive_node_delays_no_call_and_no_waiter_at_the_others() {
     soon("an answer", subscription).await.unwrap();
 }
 
-/// Locks are renewed together, and some of them are at the node that does not answer.
+/// Locks are renewed together, and some of them are at the node that does not respond.
 #[tokio::test]
 async fn locks_on_other_nodes_are_renewed_while_one_node_does_not_answer() {
     let cluster = RedisCluster::start();
@@ -398,7 +398,7 @@ async fn a_repeated_request_is_applied_once() {
         let key = key(&format!("{{k}}:{n}"));
         let acquire = async || attempt(&backend, &key, &mine).await;
         let first = granted(Ok(sent_again(proxy, &key, acquire).await));
-        // The one grant that stands at the server is the one that was answered.
+        // The one grant that stands at the server is the one that the client received.
         let counter = server.cli(&["GET", &format!("{}:fencelock:tag:fence", key.as_str())]);
         assert_eq!(counter.text(), first.last().get().to_string());
         assert_eq!(server.cli(&["GET", key.as_str()]).text(), mine.expose());
@@ -424,7 +424,7 @@ async fn a_repeated_release_that_is_redirected_proves_no_loss() {
 }
 
 /// The first copy has taken the lock. The second one is redirected to a node that does not know the
-/// script, and then refuses its source.
+/// script, and then rejects its source.
 #[tokio::test]
 async fn a_repeated_attempt_that_is_redirected_may_have_been_applied() {
     let cluster = RedisCluster::start();

@@ -120,7 +120,7 @@ impl Distant<'_> {
     fn has_subscriber(&self, name: &str) -> bool {
         ["CHANNELS", "SHARDCHANNELS"].into_iter().any(|kind| {
             let pattern = format!("{name}:fencelock:tag:wake:*");
-            // Servers before Redis 7 refuse the second kind.
+            // Servers before Redis 7 reject the second kind.
             let channels = self.server.cli(&["PUBSUB", kind, &pattern]);
             !matches!(channels, Reply::Error(_)) && !channels.array().is_empty()
         })
@@ -239,7 +239,7 @@ mod tls {
     }
 }
 
-/// The first connection gets no answer, as if a proxy had lost it.
+/// The first connection gets no response, as if a proxy had lost it.
 #[tokio::test]
 async fn a_hanging_connection_delays_neither_the_error_of_a_request_nor_the_next_connection() {
     let server = RedisServer::start();

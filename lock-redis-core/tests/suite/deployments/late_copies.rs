@@ -1,4 +1,4 @@
-//! Late copies and slow answers behind Sentinel and on a cluster, which open connections in their
+//! Late copies and slow responses behind Sentinel and on a cluster, which open connections in their
 //! own ways. Only a client that is not `PATIENT` has the default timeouts.
 
 use lock_testkit::deployment::Deployment;

@@ -55,7 +55,7 @@ mod on_a_cluster {
             acquire(&backend, key, &mine).await;
         }
         let (slot, to) = move_held_locks(&cluster, [&backend; 2], &keys, &mine).await;
-        // The answer to a release is true.
+        // The response to a release is true.
         for key in &keys[..10] {
             assert!(backend.inspect(key).await.unwrap().is_some());
             still_held(backend.release(key, &mine).await);

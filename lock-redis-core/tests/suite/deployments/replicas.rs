@@ -25,7 +25,7 @@ async fn replicas_have_a_grant_before_the_attempt_returns() {
     }
 }
 
-/// The error of taking `key` while a replica does not answer. Renewals of `kept`, at the same
+/// The error of taking `key` while a replica does not respond. Renewals of `kept`, at the same
 /// server, go on meanwhile.
 async fn refused_beside_renewals(
     backend: &Backend,

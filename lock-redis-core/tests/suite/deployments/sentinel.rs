@@ -61,7 +61,7 @@ async fn the_primary_is_found_although_two_sentinels_do_not_answer() {
     take(&backend, &key("k"), &owner()).await;
 }
 
-/// As after a failover that one sentinel has not noticed, and its answer comes first.
+/// As after a failover that one sentinel has not noticed, and its response comes first.
 #[tokio::test]
 async fn the_primary_is_found_although_a_sentinel_names_an_unresponsive_server() {
     let sentinel = start();
@@ -128,7 +128,7 @@ async fn a_user_and_a_database_of_the_primary_are_used() {
     assert!(!shown.contains("pw"), "{shown}");
 }
 
-/// The proxy answers like a sentinel that names the proxy itself.
+/// The proxy responds like a sentinel that names the proxy itself.
 #[tokio::test]
 async fn the_primary_needs_no_role_command() {
     let server = RedisServer::start();

@@ -64,7 +64,7 @@ pub async fn all_are_held(backend: &Backend, keys: &[LockKey], owner: &Owner) {
     }
 }
 
-/// The answer to a request while a slot moves or a server fails. Such a request may fail, but not
+/// The response to a request while a slot moves or a server fails. Such a request may fail, but not
 /// for good.
 pub fn unless_delayed<T>(answer: Result<T, BackendError>) -> Option<T> {
     let check = |error: BackendError| {

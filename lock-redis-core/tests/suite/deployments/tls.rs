@@ -57,7 +57,7 @@ async fn plain_text_to_a_tls_port_and_tls_to_a_plain_port_are_refused() {
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
 }
 
-/// Redis answers only if the random bytes of the handshake contain a line end.
+/// Redis responds only if the random bytes of the handshake contain a line end.
 #[tokio::test]
 async fn a_port_that_ignores_the_handshake_gets_advice_about_tls() {
     choose_provider();

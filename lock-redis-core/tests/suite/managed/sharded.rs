@@ -64,7 +64,7 @@ fn serve(client: TcpStream, mut servers: [BufReader<TcpStream>; 2]) {
             }
             // Envoy forwards this if its setting `custom_commands` has `client`.
             (b"CLIENT", _) => reply.extend(b":7\r\n"),
-            // Envoy answers this itself if its listener has RESP3.
+            // Envoy handles this itself if its listener has RESP3.
             (b"HELLO", _) => {
                 reply.extend(b"%3\r\n$6\r\nserver\r\n$5\r\nredis\r\n");
                 reply.extend(b"$5\r\nproto\r\n:3\r\n$2\r\nid\r\n:0\r\n");

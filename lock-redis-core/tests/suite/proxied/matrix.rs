@@ -1,5 +1,5 @@
 //! Every command with every fault: the outcome that the caller gets is true, at most one client
-//! holds the lock, and no entry outlasts its ttl.
+//! holds the lock, and no entry outlives its ttl.
 
 use std::sync::Arc;
 
@@ -78,7 +78,7 @@ impl Fault {
         }
     }
 
-    /// With a short timeout where no answer comes.
+    /// With a short timeout where no response comes.
     fn options(self) -> LockOptions {
         match self {
             Self::Stalled | Self::Swallowed | Self::TooLate => unanswered(),

@@ -28,7 +28,7 @@ async fn teach(server: &RedisServer) {
 }
 
 /// Locks on a client of their own that goes through `proxy`. Their options alone limit how long
-/// they wait for an answer.
+/// they wait for a response.
 async fn through(proxy: &Proxy) -> Locks {
     Locks::new(backend(&proxy.url()).await).with_options(lasting())
 }
@@ -38,12 +38,12 @@ async fn backend(url: &str) -> Backend {
     builder.connect().await.unwrap()
 }
 
-/// Like [`lasting`], for calls that get no answer.
+/// Like [`lasting`], for calls that get no response.
 fn unanswered() -> LockOptions {
     lasting().with_op_timeout(SECOND)
 }
 
-/// Releases the lock. An impatient client may not get the answer.
+/// Releases the lock. An impatient client may not get the response.
 async fn release_and_wait(server: &RedisServer, guard: LockGuard) {
     let key = guard.key().as_str().to_owned();
     match guard.release().await {

@@ -113,7 +113,7 @@ async fn what_a_server_says_instead_of_serving_is_classified_the_same_for_all_ca
     ] {
         let action = Action::inject(format!("-{text}\r\n"));
         let says = |kind: Match| drop(proxy.on(kind).action(action.clone()));
-        // A request that was refused in a batch is sent again alone.
+        // A request that was rejected in a batch is sent again alone.
         let always_says = |kind: Match| drop(proxy.on(kind).always().action(action.clone()));
         always_says(Match::acquire().key("k"));
         let error = lock.try_acquire().await.unwrap_err();
@@ -177,8 +177,8 @@ async fn a_connection_is_replaced_after_an_unexpected_reply() {
         assert_eq!(proxy.connections(), before + 1, "{reply:?}");
         proxy.clear();
     }
-    // A known error is an answer like any other. After an unknown one, it depends on the age of the
-    // connection whether it stays.
+    // A known error is a response like any other. After an unknown one, it depends on the age of
+    // the connection whether it stays.
     let before = proxy.connections();
     says("-BUSY Redis is busy running a script.\r\n");
     let error = lock.status().await.unwrap_err();

@@ -55,7 +55,7 @@ async fn work(locks: Locks, history: History, worker: String, mut rng: Rng, over
             0 => guard.extend(up_to(&mut rng, SECOND)).await,
             1 => {
                 let ttl = SECOND + up_to(&mut rng, SECOND);
-                // The lock may end earlier than before, also if no answer comes.
+                // The lock may end earlier than before, also if no response comes.
                 hold.shortening(ttl);
                 guard.renew_for(ttl).await
             }

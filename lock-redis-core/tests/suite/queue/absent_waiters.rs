@@ -52,7 +52,7 @@ async fn the_queue_of_a_lock_that_is_held_for_long_forgets_dead_waiters() {
     .await;
 }
 
-/// If the first attempt gets no answer, only the backend knows the place of the waiter.
+/// If the first attempt gets no response, only the backend knows the place of the waiter.
 #[tokio::test]
 async fn a_waiter_whose_first_attempt_is_not_answered_leaves_the_queue() {
     let server = RedisServer::start();

@@ -87,7 +87,7 @@ async fn a_waiter_gets_no_lock_without_a_counter_that_can_count() {
     server.cli(&["SET", COUNTER, "8000000000000000"]);
     let tokens = granted(waiter.attempt(&theirs).await);
     assert_eq!(tokens.first().get(), 8_000_000_000_000_001);
-    // A late copy gets the same answer.
+    // A late copy gets the same response.
     assert_eq!(granted(waiter.attempt(&theirs).await), tokens);
     assert_eq!(queued(&server, "k"), 0);
 }

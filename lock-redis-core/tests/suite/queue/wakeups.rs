@@ -26,7 +26,7 @@ async fn waiters_of_one_lock_subscribe_beyond_the_limit() {
     join_all([(); 10].map(|()| Waiter::enter(&backend, &key))).await;
 }
 
-/// The answer to the attempt can arrive after the wake-up.
+/// The response to the attempt can arrive after the wake-up.
 #[tokio::test]
 async fn a_wakeup_before_the_waiter_has_subscribed_counts() {
     let (_server, holder, backend) = start().await;

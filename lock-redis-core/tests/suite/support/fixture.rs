@@ -13,8 +13,8 @@ use lock_testkit::{Ability, Case, Fixture, Gap};
 
 use super::*;
 
-/// Options of a server that writes every change to its file before it answers. So nothing that it
-/// has answered is lost when it is killed.
+/// Options of a server that writes every change to its file before it responds. So nothing that it
+/// has acknowledged is lost when it is killed.
 pub const KEEP_DATA: [&str; 4] = ["--appendonly", "yes", "--appendfsync", "no"];
 
 /// Separates the values that another process gets in one string.
@@ -54,7 +54,7 @@ pub trait Deployment: Send + Sync + 'static {
         Ability::EachHolder,
         Ability::PastLoss,
     ];
-    /// If there is one, the user has only the documented permissions, and nothing may be refused.
+    /// If there is one, the user has only the documented permissions, and nothing may be rejected.
     const PREFIX: &'static str = "";
     const PASSING_ON: PassingOn = PassingOn::at_most(64);
 
@@ -269,7 +269,7 @@ impl<D: Deployment> Fixture for Deployed<D> {
     }
 }
 
-/// After each case, everything that the backend wrote expires, and nothing was refused to a user
+/// After each case, everything that the backend wrote expires, and nothing was denied to a user
 /// with few permissions.
 impl<D: Deployment> Drop for Deployed<D> {
     fn drop(&mut self) {
@@ -343,9 +343,9 @@ fn assert_all_end(server: &RedisServer) {
     assert_eq!(endless, Reply::Array(Vec::new()), "do not expire");
 }
 
-/// A server forgets what it has refused when it stops.
+/// A server forgets what it has rejected when it stops.
 fn assert_nothing_refused<D: Deployment>(server: &RedisServer) {
-    // Other users may be refused on servers that other tests use too.
+    // Other users may be denied on servers that other tests use too.
     if !D::PREFIX.is_empty() {
         assert_eq!(all_refusals(server), Vec::<String>::new());
     }

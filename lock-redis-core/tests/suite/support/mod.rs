@@ -69,7 +69,7 @@ pub fn scaled<T>(usual: T, long: T) -> T {
     }
 }
 
-/// Options for a busy machine: calls are answered in time, and neither the lock nor the wait for it
+/// Options for a busy machine: calls return in time, and neither the lock nor the wait for it
 /// ends during the test.
 pub fn lasting() -> LockOptions {
     let options = LockOptions::default().with_op_timeout(20 * SECOND);
@@ -113,7 +113,7 @@ pub async fn locks(server: &RedisServer) -> Locks {
     Locks::new(connected(server.url()).await).with_options(lasting())
 }
 
-/// Locks that are renewed every 2 s, and outlast a hundred renewals that a busy machine misses.
+/// Locks that are renewed every 2 s, and survive a hundred renewals that a busy machine misses.
 pub fn renewed_often(locks: Locks) -> Locks {
     locks.with_options(lasting().with_renewal(RenewalPolicy::per_ttl(100)))
 }
@@ -241,7 +241,7 @@ pub async fn errors_of_all_calls(
     ]
 }
 
-/// The answer to a renewal or a release by the lock's owner.
+/// The response to a renewal or a release by the lock's owner.
 #[track_caller]
 pub fn still_held(answer: Result<Ownership, BackendError>) {
     assert_eq!(answer.unwrap(), Ownership::Held);
@@ -385,11 +385,11 @@ pub async fn is_renewed(guard: &LockGuard) {
     .await;
 }
 
-/// Makes sentinels go on at once after they have stood still for 2 s, as on a busy machine. By
+/// Makes sentinels resume immediately after they have stood still for 2 s, as on a busy machine. By
 /// default they do nothing for 30 s then, and promote no replica that has lost its primary since.
 pub fn keep_watching(sentinel: RedisSentinel) -> RedisSentinel {
     for one in &sentinel.sentinels {
-        // Servers before Redis 7 refuse this.
+        // Servers before Redis 7 reject this.
         one.cli(&["SENTINEL", "DEBUG", "tilt-period", "1"]);
     }
     sentinel

@@ -1,4 +1,4 @@
-//! The least permissions of a Redis user, and the commands that a server has refused.
+//! The least permissions of a Redis user, and the commands that a server has rejected.
 
 use super::*;
 
@@ -51,8 +51,8 @@ pub fn each_missing(rights: &str) -> Vec<(&str, String)> {
     each.collect()
 }
 
-/// If the user lacks one of these `rights`, the first use of a backend fails, and names that right
-/// and no other.
+/// If the user lacks one of these `rights`, the first use of a backend fails, and names that
+/// permission and no other.
 pub async fn first_use_names_missing_right(
     missing: &str,
     rights: &str,
@@ -72,7 +72,7 @@ pub async fn first_use_names_missing_right(
     assert_eq!(named.collect::<Vec<_>>(), [missing], "{error}");
 }
 
-/// What the server refused for lack of a right, without what the client can do without.
+/// What the server rejected for lack of a permission, without what the client can do without.
 pub fn refusals(server: &RedisServer) -> Vec<String> {
     let mut refused = all_refusals(server);
     for asked in ASKED_WHEN_CONNECTING {
@@ -82,7 +82,7 @@ pub fn refusals(server: &RedisServer) -> Vec<String> {
     refused
 }
 
-/// Everything that the server refused for lack of a right.
+/// Everything that the server rejected for lack of a permission.
 pub fn all_refusals(server: &RedisServer) -> Vec<String> {
     let log = server.cli(&["ACL", "LOG"]);
     let objects = log.array().iter().map(|entry| {

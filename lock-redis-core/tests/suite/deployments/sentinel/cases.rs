@@ -33,7 +33,7 @@ impl<const STAYS_WRITABLE: bool> deployment::Deployment for Sentinels<STAYS_WRIT
 
     async fn demote(&self) {
         let (index, old) = (self.0.primary_index(), self.0.primary());
-        // They refuse it until they have heard enough of the replica.
+        // They reject it until they have heard enough of the replica.
         let failover = ["SENTINEL", "FAILOVER", RedisSentinel::NAME];
         while matches!(self.0.sentinels[0].cli(&failover), Reply::Error(_)) {
             sleep(100 * MS).await;

@@ -178,7 +178,7 @@ async fn a_client_stays_with_a_majority_that_slows_down_and_loses_its_connection
     .await;
 }
 
-/// Opening a connection waits 500 ms for the sentinels, and their answers take over 800 ms.
+/// Opening a connection waits 500 ms for the sentinels, and their responses take over 800 ms.
 #[tokio::test]
 async fn a_majority_that_is_too_far_for_a_short_connect_timeout_is_followed_later() {
     let sentinels = Disagreement::start();
