@@ -28,7 +28,7 @@ pub(crate) struct Multiplexed {
 impl Multiplexed {
     fn open(&self) -> Result<MultiplexedConnection, Failure> {
         if self.has_ended.load(Ordering::Relaxed) {
-            let text = "the connection has ended";
+            let text = "the connection was closed";
             return Err(Failure::new(FailureKind::NotSent, text));
         }
         Ok(self.connection.clone())

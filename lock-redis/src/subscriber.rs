@@ -41,7 +41,7 @@ impl RedisSubscriber {
             // redis-rs also returns this error if the server is full. The password is known to be
             // correct.
             if error.kind() == ErrorKind::AuthenticationFailed {
-                Failure::new(FailureKind::NotSent, "the server refused the connection")
+                Failure::new(FailureKind::NotSent, "the server rejected the connection")
             } else {
                 failure(&error)
             }
@@ -119,7 +119,7 @@ impl RedisSubscriber {
                 refusal if refusal.is_answer() => Ok(Err(refusal)),
                 failure => Err(failure),
             },
-            Err(_) => Err(Failure::new(FailureKind::Timeout, "no answer")),
+            Err(_) => Err(Failure::new(FailureKind::Timeout, "no response")),
         }
     }
 

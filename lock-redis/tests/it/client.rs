@@ -2,7 +2,7 @@
 
 pub use lock_redis::{RedisBackend as Backend, RedisBackendBuilder as BackendBuilder};
 
-/// Commands that the client sends on each new connection, and that may be refused.
+/// Commands that the client sends on each new connection, and that may be rejected.
 pub const ASKED_WHEN_CONNECTING: [&str; 0] = [];
 
 /// The permissions for these commands.
