@@ -187,7 +187,10 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
         Address::Unix(path) => ServerConfig::Unix { path: path.clone() },
         #[cfg(not(unix))]
         Address::Unix(_) => {
-            return Err(Failure::new(FailureKind::Config, "no Unix sockets"));
+            return Err(Failure::new(
+                FailureKind::Config,
+                "Unix sockets are not supported",
+            ));
         }
         Address::Tcp(host, port) => ServerConfig::Centralized {
             server: node(server, host, *port),
@@ -270,7 +273,8 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
                 // It panicked, or was dropped with its runtime.
                 Err(_) => Failure::new(
                     FailureKind::Disconnected,
-                    "connecting was cut off: the runtime has ended, or has no timers or no I/O (`enable_all`)",
+                    "connecting was interrupted: the runtime has shut down, or has no timers or \
+                     no I/O (`enable_all`)",
                 ),
             });
         }

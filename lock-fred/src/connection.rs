@@ -64,7 +64,7 @@ impl FredConnection {
     /// The gate must be held when this is polled for the first time.
     async fn request(&self, command: &[&str]) -> Result<Reply, Failure> {
         if self.ended.has_changed().is_err() {
-            let text = "the connection has ended";
+            let text = "the connection was closed";
             return Err(Failure::new(FailureKind::NotSent, text));
         }
         let pending = self.requests.begin();

@@ -165,7 +165,8 @@ impl FredBackend {
         }
         if !clients.iter().all(ClientLike::has_reconnect_policy) {
             return Err(invalid(
-                "a client without a reconnect policy ends with its first connection: set one with `Builder::set_policy`",
+                "a client without a reconnect policy stops working when its first connection \
+                 closes: set a policy with `Builder::set_policy`",
             ));
         }
         Ok(Self(lock_redis_core::Backend::lent(

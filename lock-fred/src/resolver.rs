@@ -20,7 +20,8 @@ pub(crate) fn of(client: &Client) -> Resolver {
     Resolver::new(move |host, port| {
         let (client, runtime) = &*state;
         let runtime = runtime.get_or_init(SharedRuntime::get).as_ref();
-        let runtime = runtime.ok_or_else(|| io::Error::other("the system has no thread left"))?;
+        let runtime = runtime
+            .ok_or_else(|| io::Error::other("cannot start the library's background thread"))?;
         let lookup = async {
             let resolver = client.inner().get_resolver().await;
             resolver.resolve(host.into(), port).await

@@ -189,14 +189,14 @@ impl FredSubscriber {
                 reply = pending => reply,
                 () = closed(&self.connection.ended) => Err(Failure::new(
                     FailureKind::Disconnected,
-                    "the connection has ended",
+                    "the connection was closed",
                 )),
             }
         };
         let timeout = self.connection.client.options().timeout.unwrap_or_default();
         match tokio::time::timeout(timeout, received).await {
             Ok(reply) => reply,
-            Err(_) => Err(Failure::new(FailureKind::Timeout, "no answer")),
+            Err(_) => Err(Failure::new(FailureKind::Timeout, "no response")),
         }
     }
 }

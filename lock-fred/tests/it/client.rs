@@ -11,7 +11,7 @@ use lock_fred::fred::rustls::{
 
 pub use lock_fred::{FredBackend as Backend, FredBackendBuilder as BackendBuilder};
 
-/// Commands that the client sends on each new connection, and that may be refused.
+/// Commands that the client sends on each new connection, and that may be rejected.
 pub const ASKED_WHEN_CONNECTING: [&str; 2] = ["client|id", "info"];
 
 /// The permissions for these commands.

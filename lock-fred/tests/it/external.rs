@@ -73,7 +73,8 @@ async fn a_client_without_a_reconnect_policy_is_refused() {
     Backend::from_client(Builder::from_config(config).build().unwrap()).unwrap();
 }
 
-/// Repeats a request until there is an answer. Each failed request must be known not to be applied.
+/// Retries a request until there is a response. Each failed request must be known not to be
+/// applied.
 async fn known<T>(mut ask: impl AsyncFnMut() -> Result<T, BackendError>) -> T {
     let mut answer = None;
     eventually("an answer", async || match ask().await {

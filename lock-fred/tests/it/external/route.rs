@@ -65,7 +65,7 @@ async fn sharing_the_applications_connection_is_a_warning_without_a_secret() {
     sharing_client(&client).await;
     let log = log.text();
     assert!(
-        log.contains("another database") && log.contains("`Config`"),
+        log.contains("a different database") && log.contains("`Config`"),
         "{log}"
     );
     assert!(!log.contains("very-secret"), "{log}");
