@@ -384,7 +384,8 @@ impl PostgresBackend {
 
 /// Returns the runtime for the backend's own connections.
 fn runtime() -> Result<SharedRuntime, BackendError> {
-    SharedRuntime::get().ok_or_else(|| BackendError::transient("the system has no thread left"))
+    SharedRuntime::get()
+        .ok_or_else(|| BackendError::transient("cannot start the library's background thread"))
 }
 
 impl fmt::Debug for PostgresBackend {

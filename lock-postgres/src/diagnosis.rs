@@ -16,7 +16,7 @@ impl Database {
                 return vec![not_connected(&error)];
             }
             let server = &connections.server;
-            findings.push(Finding::passed("connection", format!("{server} answers")));
+            findings.push(Finding::passed("connection", format!("{server} responds")));
             findings.extend(server.diagnose_hosts().await);
             findings.push(server.diagnose_tls());
         }
@@ -42,8 +42,9 @@ impl Database {
         let row = rows.await.ok()?.pop()?;
         let roles = row.text(0)?;
         let table = row.text(1)?;
-        let text =
-            format!("{roles} can write to the table, so strangers can release locks or block them");
+        let text = format!(
+            "{roles} can write to the table, so other users can release locks or block them"
+        );
         let advice = format!(
             "grant the permissions to the user of the locks, and run \
              `REVOKE ALL ON {table} FROM {roles}` as the table's owner"
@@ -68,7 +69,8 @@ impl Database {
         let rows = self.run(Route::Any, &statement::DURABILITY, Vec::new());
         let row = rows.await.ok()?.pop()?;
         let settings = row.text(0).filter(|it| !it.is_empty())?;
-        let text = format!("{settings}, so a crash can forget a grant, and give a second holder");
+        let text =
+            format!("{settings}, so a crash can lose a grant, and a lock can get a second holder");
         let advice = "turn fsync and synchronous_commit on, and keep the table logged";
         Some(Finding::new("durability", Verdict::Warning, text, advice))
     }
@@ -87,7 +89,7 @@ impl Database {
                     "the user may read and write the table",
                 ));
             }
-            ["DELETE"] => (Verdict::Warning, "the rows of old locks stay"),
+            ["DELETE"] => (Verdict::Warning, "the rows of old locks are not deleted"),
             _ => (Verdict::Failed, "it cannot take locks"),
         };
         let missing = missing.join(", ");
@@ -113,7 +115,8 @@ fn migration(layout: Layout) -> Finding {
         Layout::Unmigrated => Finding::new(
             "migration",
             Verdict::Warning,
-            "the table is not migrated, so waiters have no order, and locks cannot be shared",
+            "the table is not migrated, so waiters are not served in FIFO order, and locks cannot \
+             be shared",
             "as the table's owner, run `fencelock init` or `PostgresBackend::MIGRATION`",
         ),
     }

@@ -95,8 +95,8 @@ impl From<Failure> for BackendError {
 pub(crate) fn row_is_locked() -> BackendError {
     BackendError::transient("another transaction has locked the row of this lock, or its table")
         .with_advice(
-            "if this lasts, its commit may wait for a synchronous standby that is gone, which \
-             `fencelock check` detects",
+            "if this persists, its commit may be waiting for a synchronous standby that is gone, \
+             which `fencelock check` detects",
         )
 }
 
@@ -121,7 +121,7 @@ pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {
 }
 
 pub(crate) fn unexpected_answer() -> BackendError {
-    BackendError::unknown("the server's answer does not fit the statement")
+    BackendError::unknown("the server's response does not match the statement")
 }
 
 impl Refusal {

@@ -84,8 +84,8 @@ struct Subscriber {
 type Listening = Option<Result<(), BackendError>>;
 
 fn pooled() -> BackendError {
-    let text = "a pooler passes on no wake-ups: name the server itself, with `with_listener` or \
-                `--wakeup-url`";
+    let text = "a pooler does not forward wake-ups: name the server itself, with `with_listener` \
+        or `--wakeup-url`";
     BackendError::new(BackendErrorKind::Unsupported, text)
 }
 
@@ -211,7 +211,7 @@ impl Waiters {
             && error.kind() != BackendErrorKind::Transient
         {
             warn(&format!(
-                "the URL for wake-ups is of no use, so waiters poll: {error}"
+                "cannot use the URL for wake-ups, so waiters poll: {error}"
             ));
         }
         self.listening.send_replace(listening);
@@ -272,7 +272,7 @@ impl Receiver {
                 .await?
         {
             let text = format!(
-                "it leads to another database than that of the locks, at {}",
+                "the database at {} is not the one that has the locks",
                 self.server
             );
             return Err(BackendError::permanent(text));

@@ -192,7 +192,7 @@ impl Database {
                 let step = format!("`fencelock init` or `PostgresBackend::{constant}`");
                 (
                     refusal.message,
-                    format!("run {step} as a user with this right"),
+                    format!("run {step} as a user with this permission"),
                 )
             }
             Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => (

@@ -79,8 +79,8 @@ pub(super) fn cause(error: &Error) -> String {
         )
     } else if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
         format!(
-            "{text}: name the file of the server's authority, or of its self-signed certificate, \
-             with sslrootcert=FILE in the URL"
+            "{text}: name the file of the server's CA, or of its self-signed certificate, with \
+             sslrootcert=FILE in the URL"
         )
     } else {
         text

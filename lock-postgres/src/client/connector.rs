@@ -250,7 +250,7 @@ impl Connector {
                 error = match (self.connect)(address)?.await {
                     Ok(opened) if has_tls_failed => {
                         warn(&format!(
-                            "TLS has failed, so connections to {self} are not encrypted: {why}"
+                            "TLS failed, so connections to {self} are not encrypted: {why}"
                         ));
                         return Ok(opened);
                     }
@@ -283,7 +283,7 @@ impl Connector {
     }
 
     fn no_answer(&self, limit: Duration) -> BackendError {
-        self.cannot_connect(&format_args!("no answer within {limit:?}"))
+        self.cannot_connect(&format_args!("no response within {limit:?}"))
     }
 
     fn cannot_connect(&self, why: &dyn fmt::Display) -> BackendError {
@@ -357,7 +357,7 @@ fn without_misplaced_password(error: BackendError, user: Option<&str>) -> Backen
     if !is_from_server || !user.is_some_and(|user| user.contains(':')) {
         return error;
     }
-    let text = "the server refuses the login of a user with a colon in its name";
+    let text = "the server rejects the login of a user with a colon in its name";
     BackendError::new(error.kind(), text)
         .with_cause(error.known_cause())
         .with_advice("in a URL, write the colon before the password as it is, and not as %3A")

@@ -141,7 +141,7 @@ impl Server {
         let why = match timeout(LOGIN_TIMEOUT, step).await {
             Ok(Ok(result)) => return Ok(result),
             Ok(Err(failure)) => BackendError::from(failure).to_string(),
-            Err(_) => format!("no answer within {LOGIN_TIMEOUT:?}"),
+            Err(_) => format!("no response within {LOGIN_TIMEOUT:?}"),
         };
         Err(self.cannot_connect(why))
     }
@@ -230,9 +230,10 @@ impl Session {
         }
         // The new primary may lack the change.
         if rows.is_ok() && self.epoch != *self.server.shared.epoch.borrow() {
-            return Err(
-                BackendError::unknown("the server was demoted before its answer came").into(),
-            );
+            return Err(BackendError::unknown(
+                "the server was demoted before its response arrived",
+            )
+            .into());
         }
         rows
     }

@@ -13,7 +13,7 @@ impl TableName {
     pub(crate) fn in_schema(schema: &str) -> Result<Self, BackendError> {
         // The server would truncate a longer name.
         if schema.is_empty() || schema.len() > 63 || schema.contains('\0') {
-            let text = "the name of a schema has 1 to 63 bytes, and no NUL";
+            let text = "the name of a schema must have 1 to 63 bytes, and no NUL";
             return Err(BackendError::new(BackendErrorKind::Invalid, text));
         }
         let schema = Some(schema.to_owned());

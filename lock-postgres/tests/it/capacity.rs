@@ -29,7 +29,7 @@ fn slow_commits(time: Duration) -> String {
 }
 
 /// Holds `count` locks for two ttls. `client` makes their backend from a URL. Meanwhile `callers`
-/// tasks ask for locks of their own, all at once and again after each result.
+/// tasks ask for locks of their own, concurrently and again after each result.
 async fn assert_no_loss(
     count: u32,
     callers: u32,

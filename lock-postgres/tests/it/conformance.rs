@@ -151,7 +151,7 @@ async fn a_refused_password_of_a_user_with_a_colon_goes_to_no_other_host() {
     let server = PostgresServer::start();
     server.add_login_rule(r#"host all "a:b" 127.0.0.1/32 scram-sha-256"#);
     let other = lock_testkit::tcp_proxy::TcpProxy::start(server.port());
-    // A long timeout keeps the second host from being tried beside a slow first one.
+    // A long timeout keeps the second host from being tried concurrently with a slow first one.
     let url = url("a%3Ab:wrong", &[server.port(), other.port()]) + "?connect_timeout=600";
     PostgresBackend::connect(url).await.unwrap_err();
     assert_eq!(other.connections(), 0);

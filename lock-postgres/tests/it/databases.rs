@@ -177,7 +177,7 @@ async fn a_long_list_that_is_not_polled_delays_no_lock() {
     );
     let (lock, limit) = (key("k"), Duration::from_secs(30));
     let mut list = backend.list("k", usize::MAX);
-    // After each step of the list, the lock with the name of its prefix gets an answer.
+    // After each step of the list, the lock with the name of its prefix gets a response.
     let listed = loop {
         if let Some(listed) = (&mut list).now_or_never() {
             break listed;

@@ -1,4 +1,4 @@
-//! URLs with hosts that do not answer, and credentials on demand.
+//! URLs with hosts that do not respond, and credentials on demand.
 
 use std::net::TcpListener;
 
@@ -34,7 +34,7 @@ async fn the_connect_timeout_of_a_url_includes_the_login() {
     let error = PostgresBackend::connect(url).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Transient);
     assert!(
-        error.to_string().ends_with("no answer within 1s"),
+        error.to_string().ends_with("no response within 1s"),
         "{error}"
     );
 }

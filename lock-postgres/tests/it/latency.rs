@@ -58,6 +58,6 @@ async fn the_connect_timeout_of_a_url_does_not_grow() {
     let backend = PostgresBackend::connect_lazy(url).unwrap();
     for _ in 0..2 {
         let error = backend.inspect(&key("k")).await.unwrap_err();
-        assert_says(&error, "no answer within 1s");
+        assert_says(&error, "no response within 1s");
     }
 }

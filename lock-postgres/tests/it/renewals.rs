@@ -8,7 +8,7 @@ use crate::support::*;
 
 const ENTRIES: usize = 30_000;
 
-/// Every third key is free, so the order of the answers shows.
+/// Every third key is free, so the order of the responses shows.
 async fn renews_all_in_one_commit(server: &PostgresServer, backend: &PostgresBackend) {
     assert!(backend.capabilities().merged_renewals);
     let me = owner();

@@ -1,4 +1,4 @@
-//! A process beside the server does not starve a distant one, with the queue and without it.
+//! A process near the server does not starve one with high latency, with the queue and without it.
 
 use lock_core::{Locks, Moment};
 use lock_testkit::server::PostgresServer;
@@ -30,7 +30,7 @@ async fn a_distant_waiter_is_served(server: PostgresServer) {
         loop {
             let guard = near.acquire().await.unwrap();
             sleep(200 * MS).await;
-            // A busy machine may make the answer late. The release is then sent again.
+            // A busy machine may make the response late. The release is then sent again.
             drop(guard.release().await);
         }
     });
@@ -50,7 +50,7 @@ async fn a_distant_waiter_is_served(server: PostgresServer) {
     greedy.abort();
 }
 
-/// The process never gets a busy answer, so only its grants tell it that there is no queue.
+/// The process never gets a busy response, so only its grants tell it that there is no queue.
 #[tokio::test]
 async fn a_process_that_always_wins_gives_way_to_a_claim_without_the_migration() {
     let server = unmigrated_server();

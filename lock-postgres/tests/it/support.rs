@@ -101,7 +101,7 @@ pub(crate) fn lock(backend: &PostgresBackend) -> DistributedLock {
     lock.with_op_timeout(30 * SECOND).with_wait(TTL)
 }
 
-/// The details of an attempt that must be refused.
+/// The details of an attempt that must be busy.
 pub(crate) async fn busy(backend: &PostgresBackend, request: AcquireRequest<'_>) -> Busy {
     match backend.try_acquire(request).await.unwrap() {
         Attempt::Busy(busy) => busy,

@@ -18,7 +18,7 @@ use super::sqlx::{Executor as _, PgPool};
 use crate::support::*;
 
 fn pool(url: &str) -> PgPool {
-    // sqlx sends a setting that PgBouncer refuses.
+    // sqlx sends a setting that PgBouncer rejects.
     let options = url
         .parse::<PgConnectOptions>()
         .unwrap()

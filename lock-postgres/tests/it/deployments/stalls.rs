@@ -1,4 +1,4 @@
-//! A server that blocks commits or the table, and still answers everything else.
+//! A server that blocks commits or the table, and still responds to everything else.
 
 use futures_util::future::join_all;
 use lock_core::{ForceRelease as _, LockBackend as _, Locks, Ownership};

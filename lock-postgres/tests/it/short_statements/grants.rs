@@ -7,7 +7,7 @@ use lock_postgres::PostgresBackend;
 use super::{Scene, turn};
 use crate::support::*;
 
-/// The answer to an attempt that the short statement must not grant, and that changes no row.
+/// The response to an attempt that the short statement must not grant, and that changes no row.
 async fn refusal(scene: &Scene) -> Busy {
     let (before, me) = (scene.rows(), owner());
     scene.forget();

@@ -23,7 +23,7 @@ async fn release(scene: &Scene, name: &str, owner: &Owner) -> Result<Ownership, 
     if name == ALONE {
         return release.await;
     }
-    // A release joins a batch while another one has no answer.
+    // A release joins a batch while another one has no response.
     let absent = key("absent");
     tokio::join!(biased; scene.backend.release(&absent, owner), release).1
 }
