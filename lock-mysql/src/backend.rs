@@ -234,7 +234,7 @@ impl MysqlBackendBuilder {
             is_denied: false.into(),
         };
         login.tls()?;
-        let no_thread = || BackendError::transient("the system has no thread left");
+        let no_thread = || BackendError::transient("cannot start the library's background thread");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let table = Table::new(Reconnecting::on(runtime.clone(), Server(Arc::new(login))));
         let queue = Queue::new(table.clone(), runtime.clone());

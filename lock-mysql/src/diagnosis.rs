@@ -14,7 +14,7 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
     }
     let url = table.url();
     let mut findings = vec![
-        Finding::passed("connection", format!("{url} answers, and accepts writes")),
+        Finding::passed("connection", format!("{url} responds, and accepts writes")),
         Finding::tls(
             url.tls.mode >= Mode::Required,
             url.is_local(),
@@ -42,7 +42,7 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
     if let Err(error) = deletion.await.map_err(BackendError::from)
         && error.kind() == BackendErrorKind::Permanent
     {
-        let error = error.with_prefix("the rows of old locks stay");
+        let error = error.with_prefix("the rows of old locks are not deleted");
         findings.push(finding("rights", Verdict::Warning, error));
     }
     let settings = table

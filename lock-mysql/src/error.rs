@@ -116,22 +116,22 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         ),
         1054 | 1176 | 1264 | 1364 | 1406 => (
             Permanent,
-            "the table has other columns or keys",
+            "the table has unexpected columns or keys",
             "create it as in `MysqlBackend::TABLE`",
         ),
         3159 => (
             Permanent,
-            "the server demands TLS",
+            "the server requires TLS",
             "add ssl-mode=required to the URL",
         ),
         1129 => (
             Permanent,
-            "the server blocks this host after many broken logins",
+            "the server blocks this host after too many interrupted logins",
             "correct the clients' TLS settings, and flush the server's host cache",
         ),
         1184 => (
             Permanent,
-            "the server's init_connect has failed",
+            "the server's init_connect failed",
             "correct it, or GRANT the permissions that it needs",
         ),
         1524 => (
@@ -153,12 +153,12 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         ),
         1047 => (
             Unknown,
-            "the node is not ready, as after it has left its cluster",
+            "the node is not ready, for example because it has left its cluster",
             "name a node of the primary component",
         ),
         _ => (
             Unknown,
-            "the server has failed",
+            "the server returned an error",
             "look the code up with `perror`",
         ),
     }

@@ -137,10 +137,10 @@ impl Login {
                     // Any other error is a connection error, not a TLS error.
                     if error.kind() != io::ErrorKind::InvalidData {
                         return BackendError::transient(format!(
-                            "the TLS handshake fails: {error}"
+                            "the TLS handshake failed: {error}"
                         ));
                     }
-                    of_tls(format!("the TLS handshake fails: {error}")).with_advice(
+                    of_tls(format!("the TLS handshake failed: {error}")).with_advice(
                         "name the server's CA with ssl-ca, and check the name in its certificate",
                     )
                 })?);
@@ -201,7 +201,7 @@ struct Secret<'a> {
 }
 
 fn cannot_log_in(why: impl std::fmt::Display) -> BackendError {
-    BackendError::permanent(format!("the user's login plugin fails: {why}"))
+    BackendError::permanent(format!("the user's login plugin failed: {why}"))
 }
 
 impl Secret<'_> {

@@ -125,7 +125,7 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     }
     // A request that no connection takes is dropped with its sender.
     let _ = pool.requests.send((text, caller));
-    let not_sent = |_| Err(BackendError::transient("the connection has ended").into());
+    let not_sent = |_| Err(BackendError::transient("the connection was closed").into());
     let reply = pending
         .unless_replaced(reply)
         .await?
@@ -202,7 +202,7 @@ impl Queue {
                 self.replies
                     .fetch_add(answer.is_ok().into(), Ordering::Relaxed);
                 let silent =
-                    |_| BackendError::unknown(format!("no answer within {REPLY_TIMEOUT:?}"));
+                    |_| BackendError::unknown(format!("no response within {REPLY_TIMEOUT:?}"));
                 reply = answer.unwrap_or_else(|it| Err(silent(it).into()));
             }
             self.load.fetch_sub(1, Ordering::Relaxed);

@@ -321,7 +321,7 @@ fn with_names(keys: &[LockKey]) -> String {
 
 fn number(text: &str) -> Result<u64, BackendError> {
     text.parse()
-        .map_err(|_| BackendError::permanent("the table has a value that is no number"))
+        .map_err(|_| BackendError::permanent("the table has a value that is not a number"))
 }
 
 fn stamp(micros: &str) -> Result<Stamp, BackendError> {

@@ -61,7 +61,9 @@ impl Url {
         let server = match parts.hosts {
             "" => HostPort::parse("localhost", 3306),
             hosts if hosts.contains(',') => {
-                return Err(form("it has several hosts, and locks need the one primary"));
+                return Err(form(
+                    "it has several hosts, but locks need a single primary",
+                ));
             }
             host => HostPort::parse(host, 3306),
         };
@@ -118,7 +120,7 @@ impl Url {
         } else if is_word(&known) && known.chars().all(char::is_alphabetic) {
             name
         } else {
-            "with an odd name"
+            "with an invalid name"
         };
         match &*known {
             _ if value.is_empty() => return Err(invalid_url("a parameter has no value")),
@@ -127,7 +129,7 @@ impl Url {
             "table" if is_word(&value) => self.table = value,
             "table" => {
                 return Err(invalid_url(
-                    "a table has up to 64 ASCII letters, digits and _",
+                    "a table name must have 1 to 64 ASCII letters, digits or _",
                 ));
             }
             "user" => self.user = value,
@@ -157,7 +159,7 @@ fn mode(name: &str) -> Result<Mode, BackendError> {
         "required" | "require" | "verify_ca" => Ok(Mode::Required),
         "verify_identity" | "verify_full" => Ok(Mode::VerifyIdentity),
         _ => Err(invalid_url(
-            "ssl-mode is disabled, preferred, required, verify_ca or verify_identity",
+            "ssl-mode must be disabled, preferred, required, verify_ca or verify_identity",
         )),
     }
 }

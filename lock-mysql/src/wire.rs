@@ -33,7 +33,7 @@ pub(crate) struct Wire {
 }
 
 pub(crate) fn unexpected() -> io::Error {
-    io::Error::other("this is no answer of MySQL")
+    io::Error::other("invalid MySQL packet")
 }
 
 impl Wire {

@@ -31,7 +31,7 @@ impl Transaction {
         transaction
     }
 
-    /// The one line of the answer. It is empty after an error.
+    /// The one line of the response. It is empty after an error.
     fn ask(&mut self, sql: &str) -> String {
         writeln!(self.0.stdin.as_mut().unwrap(), "{sql};").unwrap();
         let mut lines = BufReader::new(self.0.stdout.as_mut().unwrap()).lines();

@@ -125,7 +125,10 @@ async fn a_wrong_set_up_gets_advice() {
             "SET GLOBAL innodb_flush_log_at_trx_commit = 2",
             "set it to 1",
         ),
-        ("REVOKE DELETE ON shop.* FROM app", "old locks stay"),
+        (
+            "REVOKE DELETE ON shop.* FROM app",
+            "old locks are not deleted",
+        ),
         ("ALTER TABLE fencelock MODIFY name VARCHAR(200)", "varchar"),
         ("ALTER TABLE fencelock ENGINE = MyISAM", "MyISAM"),
         ("REVOKE SELECT ON shop.* FROM app", "GRANT SELECT"),

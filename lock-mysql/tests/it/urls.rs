@@ -60,7 +60,7 @@ const URLS: &[(&str, &str)] = &[
     ("jdbc:mysql://@/shop?sslMode=VERIFY_IDENTITY", NEEDS_TLS),
     ("jdbc:mysql://@/shop?useSSL=true&requireSSL=true", NEEDS_TLS),
     ("jdbc:mariadb://@/shop?sslMode=verify-full", NEEDS_TLS),
-    ("jdbc:mariadb://@/shop?sslMode=trust", "ssl-mode is"),
+    ("jdbc:mariadb://@/shop?sslMode=trust", "ssl-mode must be"),
     (
         "jdbc:mysql://@/shop?useSSL=false&requireSSL=true",
         NEEDS_TLS,
