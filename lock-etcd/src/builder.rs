@@ -98,7 +98,7 @@ impl EtcdBackendBuilder {
         let url = Url::parse(&self.url)?;
         let folder = Folder(url.folder.clone());
         let connector = Connector::new(url, self.credentials)?;
-        let no_thread = || BackendError::transient("the system has no thread left");
+        let no_thread = || BackendError::transient("cannot start the library's background thread");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let client = Client::new(runtime.clone(), connector);
         let store = Arc::new(Store::new(client, folder));

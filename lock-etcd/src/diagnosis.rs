@@ -12,7 +12,7 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     if let Err(error) = store.client.connect().await {
         return vec![not_connected(&error)];
     }
-    let answers = format!("etcd at {connector} answers, and has a leader");
+    let answers = format!("etcd at {connector} responds, and has a leader");
     // Releasing for an empty owner changes nothing, but needs the permissions to read and write.
     let rights = match store.release(key, &Owner::from_exposed("")).await {
         Ok(_) => Finding::passed("rights", "the user may read and write the keys of locks"),
@@ -68,7 +68,8 @@ fn not_connected(error: &BackendError) -> Finding {
         BackendErrorKind::Permanent => "check the user and the password, or the client certificate",
         _ => {
             "check that a majority of the members runs, that the URL has their client ports and a \
-             valid user, that no firewall is between, and that both sides use TLS or neither does"
+             valid user, that no firewall blocks them, and that both sides use TLS or neither \
+             does"
         }
     };
     Finding::new("connection", Verdict::Failed, error, advice)

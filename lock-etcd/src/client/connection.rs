@@ -80,7 +80,8 @@ impl Connection {
 
     pub(super) fn set_token(&mut self, token: &str) -> Result<(), Status> {
         let token = AsciiMetadataValue::try_from(token);
-        let mut token = token.map_err(|_| Status::internal("the token is not text"))?;
+        let mut token =
+            token.map_err(|_| Status::internal("the auth token is not a valid header value"))?;
         token.set_sensitive(true);
         self.metadata.insert("token", token);
         Ok(())

@@ -193,8 +193,8 @@ impl Connector {
         {
             let member = &connection.member;
             warn(&format!(
-                "etcd at {member} belongs to another cluster than the last connection, so a lock \
-                 can have two holders: run `fencelock check`"
+                "etcd at {member} belongs to a different cluster than the previous connection, so \
+                 a lock can have two holders: run `fencelock check`"
             ));
         }
     }
@@ -203,7 +203,7 @@ impl Connector {
         if let Some(source) = status.source() {
             let advice = match &self.url.tls {
                 None => "check that the member runs. If it uses TLS, write etcds://",
-                Some(_) => "the server may need a client certificate, or refuse this one",
+                Some(_) => "the server may need a client certificate, or reject this one",
             };
             let cause = self.uses_tls().then_some(BackendErrorCause::Tls);
             return cannot_connect(member, source)
@@ -219,7 +219,7 @@ impl Connector {
     }
 
     fn no_answer(&self, limit: Duration) -> BackendError {
-        let why = format!("no answer within {limit:?}");
+        let why = format!("no response within {limit:?}");
         BackendError::transient(format!("cannot connect to {self}: {why}"))
     }
 }
@@ -254,7 +254,7 @@ fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendErro
         // A load balancer without a member behind it does the same, so this may be temporary.
         Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
             BackendErrorKind::Transient,
-            "if this port has no TLS, write etcd:// in place of etcds://",
+            "if this port has no TLS, write etcd:// instead of etcds://",
         ),
         _ => (BackendErrorKind::Transient, ""),
     };

@@ -79,7 +79,7 @@ impl Client {
                 Some(first) if !first.canceled => Ok(Events { stream, _end }),
                 // etcd 3.4 gives the same reason for an expired token as for a missing permission.
                 Some(first) => Err(Status::unauthenticated(first.cancel_reason)),
-                None => Err(Status::unavailable("a watch has ended")),
+                None => Err(Status::unavailable("the watch stream was closed")),
             }
         };
         self.send(Effect::None, call).await

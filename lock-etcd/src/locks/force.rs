@@ -43,7 +43,8 @@ impl Store {
                     .map(|it| Keys::one(&it.stored.key).delete())
                     .collect()
             } else {
-                let what = format!("ending more than {MAX_OPERATIONS} holders, but not all");
+                let what =
+                    format!("removing more than {MAX_OPERATIONS} holders, unless all are removed");
                 return Err(BackendError::new(BackendErrorKind::Unsupported, what));
             };
             // While a holder stays, the lock keeps its token.

@@ -112,7 +112,7 @@ impl Leases {
         // `etcd grpc-proxy` responds with the remaining time if its own request has failed.
         if (1..ttl).contains(&left) {
             return Err(BackendError::unknown(
-                "the proxy of etcd has not renewed the lease",
+                "the etcd proxy did not renew the lease",
             ));
         }
         Ok(left > 0)
@@ -125,7 +125,9 @@ impl Leases {
             .call(LeaseTimeToLive { id, keys: false }, Effect::None);
         match lease.await?.ttl {
             // A leader that has just stepped down reports that leases never expire.
-            ttl if ttl > LONGEST_TTL => Err(BackendError::transient("etcd changes its leader")),
+            ttl if ttl > LONGEST_TTL => {
+                Err(BackendError::transient("etcd is electing a new leader"))
+            }
             ttl => Ok(ttl),
         }
     }

@@ -50,7 +50,8 @@ impl Store {
         for renewal in group {
             let directory = self.folder.directory(renewal.key);
             let lock = locks.iter().find(|(other, _)| *other == directory);
-            let lock = lock.ok_or_else(|| BackendError::transient("etcd has left a lock out"))?;
+            let lock = lock
+                .ok_or_else(|| BackendError::transient("a lock is missing from etcd's response"))?;
             let to_keep = lock.1.of(renewal.owner).filter(|(_, value)| {
                 !value.is_fixed && value.term == term && new_ttl(renewal, value) == value.ttl
             });

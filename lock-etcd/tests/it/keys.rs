@@ -41,7 +41,7 @@ async fn locks_with_slashes_are_independent_and_are_listed_by_their_names() {
 #[tokio::test]
 async fn a_list_counts_readers_across_its_pages_and_leaves_data_out() {
     need_etcd!();
-    // Without a folder, and beside the keys of all other tests.
+    // Without a folder, and next to the keys of all other tests.
     let client = connect(&SHARED.url()).await;
     SHARED.cli(&["put", "list:a/setting", "data"]);
     for name in ["list:b", "list:c", "list:d"] {

@@ -56,7 +56,7 @@ impl Stage {
     /// Delivers `late`, and returns the number of holders after it.
     async fn holders_after(&self, mut late: LateCopy) -> u32 {
         late.deliver().await;
-        // The first answer of the server can be a ping.
+        // The first response of the server can be a ping.
         sleep(SECOND).await;
         let holder = self.direct.inspect(&self.key).await.unwrap();
         holder.map_or(0, |holder| holder.others + 1)

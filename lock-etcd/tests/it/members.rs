@@ -30,7 +30,8 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
     cluster.cut_off(Some(leader));
     let client = &clients[(leader + 1) % 3];
     eventually("the period begins again", async || {
-        // The end of the period must move. etcd may answer no read for seconds after an election.
+        // The end of the period must move. etcd may not respond to reads for seconds after an
+        // election.
         let beyond_old_end = earlier + 2 * SECOND - start.elapsed();
         let holder = timeout(SECOND, client.inspect(&key)).await;
         matches!(holder, Ok(Ok(Some(holder))) if holder.remaining > Some(beyond_old_end))

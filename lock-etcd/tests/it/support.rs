@@ -53,8 +53,8 @@ pub(crate) async fn locks(url: &str) -> Locks {
     locks.with_op_timeout(BOUND).with_wait(BOUND)
 }
 
-/// Call this before a kill. The tested etcd 3.4 answers a write before it saves it, if it is the
-/// only member. It saves the write before it answers the next one.
+/// Call this before a kill. The tested etcd 3.4 acknowledges a write before it saves it, if it is
+/// the only member. It saves the write before it acknowledges the next one.
 pub(crate) fn wait_until_saved(server: &EtcdServer) {
     let version = server.metric("etcd_server_version{server_version=\"3.4.");
     if version == Some(1.0) {
