@@ -43,7 +43,7 @@ impl Changes {
         let events = self.0.send(open).await.inspect_err(|error| {
             if error.kind() == BackendErrorKind::Permanent {
                 warn(&format!(
-                    "waiters poll, because the change stream fails: {error}"
+                    "waiters poll, because the change stream failed: {error}"
                 ));
             }
         })?;

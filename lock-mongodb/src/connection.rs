@@ -72,7 +72,7 @@ impl Server {
             let advice = "add tls=true, and tlsCAFile for a private CA";
             plaintext_password::warn(&url.remote_hosts(), advice);
         }
-        let no_thread = || BackendError::transient("the system has no thread left");
+        let no_thread = || BackendError::transient("cannot start the library's background thread");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let connector = Connector {
             url,

@@ -20,13 +20,13 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     }
     let url = server.url();
     let mut findings = vec![
-        Finding::passed("connection", format!("{url} has a primary that answers")),
+        Finding::passed("connection", format!("{url} has a primary that responds")),
         Finding::tls(url.has_tls(), url.remote_hosts().is_empty(), "add tls=true"),
     ];
     findings.push(match layout::check(server).await {
         Ok(Layout::Complete) => Finding::passed("table", "the collection exists"),
         Ok(_) => {
-            let text = "the collection lacks its TTL index, so old documents stay";
+            let text = "the collection lacks its TTL index, so old documents are not deleted";
             Finding::new("table", Verdict::Warning, text, "run `fencelock init`")
         }
         Err(error) => finding("table", Verdict::Failed, &error),

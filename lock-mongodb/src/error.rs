@@ -19,7 +19,7 @@ const CHECK_MEMBERS: &str = "check that the server runs. A replica set needs a p
                              majority of members with data: see rs.status()";
 
 pub(crate) fn no_answer() -> BackendError {
-    BackendError::unknown("no answer in time").with_advice(CHECK_MEMBERS)
+    BackendError::unknown("no response in time").with_advice(CHECK_MEMBERS)
 }
 
 pub(crate) fn no_primary() -> BackendError {
@@ -37,7 +37,7 @@ pub(crate) fn not_connected(error: BackendError) -> BackendError {
 }
 
 pub(crate) fn strange_answer() -> BackendError {
-    BackendError::unknown("the answer is not that of MongoDB")
+    BackendError::unknown("invalid MongoDB response")
 }
 
 /// Like [`from_driver`], for a request that needs the permission for these `actions`.
@@ -67,11 +67,11 @@ pub(crate) fn from_driver(error: Error) -> BackendError {
         ErrorKind::InvalidTlsConfig { .. } => bad_tls_files(),
         ErrorKind::IncompatibleServer { message, .. } => BackendError::permanent(message),
         ErrorKind::InvalidArgument { .. } => {
-            BackendError::permanent("the driver refuses a setting")
+            BackendError::permanent("the driver rejected a setting")
                 .with_advice("check replicaSet, directConnection and the options for the login")
         }
         ErrorKind::ConnectionPoolCleared { .. } => {
-            BackendError::unknown("the connection has ended")
+            BackendError::unknown("the connection was closed")
         }
         _ => strange_answer(),
     }
@@ -86,11 +86,11 @@ pub(crate) fn bad_tls_files() -> BackendError {
 fn from_io(error: &io::Error) -> BackendError {
     match error.kind() {
         // rustls reports all its errors with this kind.
-        io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS has failed: {error}"))
+        io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS failed: {error}"))
             .with_advice("name the server's CA in tlsCAFile, and a host of its certificate")
             .with_cause(Tls),
         io::ErrorKind::ConnectionRefused => BackendError::transient(error.to_string()),
-        _ => BackendError::unknown(format!("the connection has failed: {error}")),
+        _ => BackendError::unknown(format!("the connection failed: {error}")),
     }
 }
 
@@ -112,25 +112,25 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
         18 => (
             Permanent,
-            "the login is refused",
+            "the login was rejected",
             "check the user, the password and authSource",
         ),
         121 => (
             Permanent,
-            "the collection's validator refuses the document",
+            "the collection's validator rejected the document",
             "remove it with collMod",
         ),
         322 | 498_870 => (
             Permanent,
-            "the server demands an API version",
+            "the server requires an API version",
             "turn its parameter requireApiVersion off",
         ),
         13297 => (
             Permanent,
-            "the database exists with other capital letters",
+            "the database exists with different capitalization",
             "spell it as on the server",
         ),
-        50 | 64 | 100 | 148 => (Unknown, "no majority has answered in time", CHECK_MEMBERS),
+        50 | 64 | 100 | 148 => (Unknown, "no majority responded in time", CHECK_MEMBERS),
         // A primary that steps down during a command may have applied a part of it.
         _ if is_not_primary(code) => (
             Unknown,
@@ -141,7 +141,7 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
         462 => (Transient, "the server is overloaded", ""),
         _ => (
             Unknown,
-            "the server has failed",
+            "the server returned an error",
             "look the code up in MongoDB's list of error codes",
         ),
     }

@@ -100,7 +100,7 @@ async fn write_batch(
 }
 
 fn no_runtime() -> BackendError {
-    BackendError::permanent("the call is outside a tokio runtime")
+    BackendError::permanent("called outside a tokio runtime")
 }
 
 #[async_trait]

@@ -71,7 +71,9 @@ impl Url {
     fn check(&self) -> Result<(), &'static str> {
         let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '-');
         if self.collection.is_empty() || !self.collection.chars().all(is_allowed) {
-            return Err("the name of the collection has ASCII letters, digits, `_` and `-`");
+            return Err(
+                "the name of the collection must consist of ASCII letters, digits, `_` and `-`",
+            );
         }
         // `local` is not replicated, and none of them has change streams.
         if matches!(self.database.as_str(), "admin" | "config" | "local") {
@@ -82,7 +84,7 @@ impl Url {
         }
         match &self.settings.tls {
             Some(Tls::Enabled(tls)) if tls.allow_invalid_certificates == Some(true) => {
-                Err("the check of the certificate cannot be turned off: name its CA in tlsCAFile")
+                Err("certificate verification cannot be turned off: name the CA in tlsCAFile")
             }
             _ => Ok(()),
         }
@@ -192,7 +194,7 @@ fn refusal(start: &str, parts: UrlParts<'_>) -> BackendError {
         .find(|(it, _)| is_refused(*it))
     {
         Some((_, number)) => invalid_url(format!(
-            "the MongoDB driver refuses option number {number}: correct or remove it"
+            "the MongoDB driver rejects option number {number}: correct or remove it"
         )),
         None => invalid_url("its options are repeated, or contradict each other"),
     }

@@ -1,4 +1,4 @@
-//! The collection: its creation, its documents, its cleanup, and the layouts that are refused.
+//! The collection: its creation, its documents, its cleanup, and the layouts that are rejected.
 
 use futures_util::future::join_all;
 use lock_core::backend::force::Verdict;

@@ -54,7 +54,7 @@ impl Deployment for Primary {
         ]
     }
 
-    /// A connection has one command at a time. This is an `OP_MSG` that answers it.
+    /// A connection has one command at a time. This is an `OP_MSG` that responds to it.
     fn unknown_error(request: &[u8]) -> Vec<u8> {
         let mut body = vec![0; 5];
         let error = doc! { "ok": 0, "code": 4999, "errmsg": "broken" };

@@ -1,4 +1,4 @@
-//! What the backend sends, and what it does if the server refuses a part of that.
+//! What the backend sends, and what it does if the server rejects a part of that.
 
 use futures_util::future::join_all;
 use lock_core::{
@@ -45,7 +45,7 @@ async fn a_pair_has_two_writes_and_at_most_one_read() {
     }
 }
 
-/// One of them is lost, which makes the others ask which writes were applied. The server refuses
+/// One of them is lost, which makes the others ask which writes were applied. The server rejects
 /// another one.
 #[tokio::test]
 async fn the_renewals_of_many_locks_share_commands_and_each_gets_its_own_answer() {
