@@ -131,8 +131,8 @@ impl Answer {
     /// The server's message names the missing permission or namespace.
     pub(crate) fn into_error(self) -> BackendError {
         let (status, message) = (self.status, at(&self.body, "/message").as_str());
-        let message = message.unwrap_or("this is no answer of Kubernetes");
-        let message = format!("the API server answers {status}: {message}");
+        let message = message.unwrap_or("invalid Kubernetes response");
+        let message = format!("the API server returned {status}: {message}");
         match status.as_u16() {
             429 if self.retry_after.is_some() => BackendError::transient(message),
             401 => BackendError::permanent(message).with_cause(BackendErrorCause::Credentials).with_advice("check the token or the certificate in the kubeconfig file, or the pod's service account"),
@@ -154,7 +154,7 @@ pub(crate) fn no_answer(error: &(dyn Error + 'static)) -> BackendError {
             .with_cause(BackendErrorCause::Tls)
             .with_advice("check certificate-authority in the kubeconfig file");
     }
-    BackendError::unknown(format!("no answer from the API server: {cause}"))
+    BackendError::unknown(format!("no response from the API server: {cause}"))
 }
 
 /// Maps the error of a read-only request, whose outcome cannot be unknown.

@@ -171,7 +171,7 @@ pub(crate) fn checked_namespace(namespace: String) -> Result<String, BackendErro
     if namespace.len() <= 63 && is_dns_label(&namespace) {
         return Ok(namespace);
     }
-    let message = "invalid namespace: write up to 63 small letters, digits and dashes";
+    let message = "invalid namespace: use up to 63 lowercase letters, digits and dashes";
     Err(BackendError::new(BackendErrorKind::Invalid, message))
 }
 

@@ -199,7 +199,7 @@ impl Connect for Cluster {
         match timeout(PLUGIN_LIMIT, spawn_blocking(move || cluster.open())).await {
             Ok(Ok(connection)) => connection,
             _ => Err(BackendError::transient(format!(
-                "cannot connect to {self}: the credential plugin gives no answer"
+                "cannot connect to {self}: the credential plugin did not respond"
             ))),
         }
     }
@@ -229,7 +229,7 @@ pub(crate) struct OwnClient {
 
 impl OwnClient {
     pub(crate) fn new(cluster: Cluster) -> Result<Self, BackendError> {
-        let no_thread = || BackendError::transient("the system has no thread left");
+        let no_thread = || BackendError::transient("cannot start the library's background thread");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         Ok(Self {
             pool: Reconnecting::on(runtime.clone(), cluster),

@@ -11,7 +11,7 @@ use crate::api::{Answer, Api, Call};
 use crate::lease::{self, at, name_of};
 
 pub(crate) async fn diagnose(api: &Arc<dyn Api>, key: &LockKey) -> Vec<Finding> {
-    let mut findings = vec![Finding::passed("connection", "the API server answers")];
+    let mut findings = vec![Finding::passed("connection", "the API server responds")];
     let mut missing = Vec::new();
     for (verb, call) in calls(&name_of(key)) {
         let answer = match Arc::clone(api).ask(call).await {

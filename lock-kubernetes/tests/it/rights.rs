@@ -173,7 +173,7 @@ async fn a_check_names_each_missing_right() {
             return;
         };
         grant(&namespace, verb).await;
-        // The answers differ once the Lease exists.
+        // The responses differ once the Lease exists.
         for _ in 0..2 {
             let finding = last_finding(namespace.backend("app")).await;
             assert_eq!((finding.topic, finding.verdict), ("rights", verdict));

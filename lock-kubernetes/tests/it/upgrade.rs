@@ -1,4 +1,4 @@
-//! A restart of the API server, which refuses all users until it has read their roles.
+//! A restart of the API server, which denies all users until it has read their roles.
 
 use std::time::Duration;
 
