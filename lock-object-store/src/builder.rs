@@ -97,7 +97,7 @@ impl ObjectStoreBackendBuilder {
     pub fn connect_lazy(self) -> Result<ObjectStoreBackend, BackendError> {
         let url = self.url?;
         let bucket = Bucket::new(&url, self.variables.unwrap_or_else(Variables::of_process))?;
-        let no_thread = || BackendError::transient("the system has no thread left");
+        let no_thread = || BackendError::transient("cannot start the library's background thread");
         let runtime = SharedRuntime::get().ok_or_else(no_thread)?;
         let objects = Objects::Own(Reconnecting::on(runtime.clone(), bucket), runtime);
         let backend = ObjectStoreBackend(RecordBackend::new(objects));

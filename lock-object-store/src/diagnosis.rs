@@ -27,7 +27,7 @@ pub(crate) async fn of_folder(
         }
         Err(error) => Finding::new("rights", Verdict::Unknown, error, "run the check again"),
     };
-    let connection = Finding::passed("connection", format!("{} answers", folder.place));
+    let connection = Finding::passed("connection", format!("{} responds", folder.place));
     let findings = [Some(connection), tls, Some(conditions), Some(rights)];
     Ok(findings.into_iter().flatten().collect())
 }
@@ -35,11 +35,11 @@ pub(crate) async fn of_folder(
 pub(crate) fn not_connected(error: &BackendError) -> Finding {
     let (topic, advice) = match error.kind() {
         BackendErrorKind::Unsupported => ("conditions", "use a server with conditional writes"),
-        BackendErrorKind::Invalid => ("connection", "correct the URL or the variable"),
+        BackendErrorKind::Invalid => ("connection", "correct the URL or the environment variable"),
         BackendErrorKind::Permanent => (
             "connection",
-            "check the bucket and the region, the credentials in the variables, and their rights \
-             to get, put and list objects",
+            "check the bucket and the region, the credentials in the environment variables, and \
+             their permissions to get, put and list objects",
         ),
         _ => return Finding::not_connected(error),
     };

@@ -28,12 +28,12 @@ pub(crate) fn failed(
         // S3 does not say which permission or which condition of a policy is not met.
         Error::PermissionDenied { .. } if cause.ends_with("(AccessDenied)") => (
             BackendErrorKind::Permanent,
-            "check the credentials, and the rights to get, put and list objects. If the policy of \
-             an S3 bucket demands encryption, set AWS_SERVER_SIDE_ENCRYPTION",
+            "check the credentials, and the permissions to get, put and list objects. If the \
+             policy of an S3 bucket requires encryption, set AWS_SERVER_SIDE_ENCRYPTION",
         ),
         Error::PermissionDenied { .. } | Error::Unauthenticated { .. } => (
             BackendErrorKind::Permanent,
-            "check the credentials, and the rights to get, put and list objects",
+            "check the credentials, and the permissions to get, put and list objects",
         ),
         Error::NotFound { .. } => (BackendErrorKind::Permanent, "create the bucket"),
         Error::NotImplemented { .. } | Error::NotSupported { .. } => (
@@ -90,5 +90,5 @@ fn cause(error: &Error) -> (String, bool) {
     let is_refusal = status.starts_with("400") && code != Some("RequestTimeout");
     let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
     let is_refusal = is_refusal || status.starts_with("501");
-    (format!("the server answers {status}{code}"), is_refusal)
+    (format!("the server returned {status}{code}"), is_refusal)
 }

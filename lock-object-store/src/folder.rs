@@ -83,7 +83,8 @@ impl Folder {
         let (created, swapped, ()) = on_existing?;
         let place = &self.place;
         if created.is_some() || swapped.is_some() {
-            let why = "the server ignores the conditions of writes, so its locks would not exclude";
+            let why =
+                "the server ignores the conditions of writes, so its locks would not be exclusive";
             let kind = BackendErrorKind::Unsupported;
             return Err(BackendError::new(kind, format!("{place}: {why}")));
         }
@@ -183,8 +184,9 @@ impl Folder {
             None => self.version(probe).await?,
             created => created,
         };
-        version
-            .ok_or_else(|| BackendError::transient(format!("{}: a probe is missing", self.place)))
+        version.ok_or_else(|| {
+            BackendError::transient(format!("{}: a probe object is missing", self.place))
+        })
     }
 
     /// Returns when `version` is replaced, by this client or by another one.
@@ -201,7 +203,7 @@ impl Folder {
                 return Ok(());
             }
         }
-        let why = "the server refuses a write whose condition holds, so no lock could be released";
+        let why = "the server rejects a write whose condition holds, so no lock could be released";
         Err(BackendError::new(
             BackendErrorKind::Unsupported,
             format!("{}: {why}", self.place),

@@ -40,7 +40,7 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
         .get_config_value(&Key::Region)
         .is_some_and(|it| !is_name(&it))
     {
-        return Err(bucket.invalid("the region in a variable is no name"));
+        return Err(bucket.invalid("the region in an environment variable is not a valid name"));
     }
     let endpoint = builder.get_config_value(&Key::S3Endpoint);
     bucket.check_endpoint(endpoint.or(builder.get_config_value(&Key::Endpoint)))?;
@@ -149,7 +149,9 @@ impl Bucket {
         if endpoint.is_none_or(|text| is_endpoint(self.endpoint.get_or_init(|| text))) {
             return Ok(());
         }
-        Err(self.invalid("the endpoint in a variable must be a plain http:// or https:// URL"))
+        Err(self.invalid(
+            "the endpoint in an environment variable must be a plain http:// or https:// URL",
+        ))
     }
 
     /// A builder's error can quote the rejected value, which may be a secret key.

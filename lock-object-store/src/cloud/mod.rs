@@ -65,15 +65,17 @@ impl Bucket {
         for (option, scheme) in [("region", "s3"), ("account", "az")] {
             let value = url.option(option);
             if value.is_some_and(|value| url.scheme != scheme || !is_name(value)) {
-                return Err(invalid_url(format!("{option} is a name, for {scheme}://")));
+                return Err(invalid_url(format!(
+                    "{option} must be a valid name, and applies only to {scheme}://"
+                )));
             }
         }
         if url.option("endpoint").is_some_and(|it| !is_endpoint(it)) {
             return Err(invalid_url(
-                "endpoint is an http:// or https:// URL without credentials and options",
+                "endpoint must be an http:// or https:// URL without credentials and options",
             ));
         }
-        let no_folder = |_| invalid_url("the folder has an empty part, or . or .. as a part");
+        let no_folder = |_| invalid_url("the folder has a path segment that is empty, . or ..");
         Ok(Self {
             url: url.clone(),
             folder: Path::parse(&url.path).map_err(no_folder)?,

@@ -1,4 +1,4 @@
-//! More locks than the client has connections, in a distant bucket.
+//! More locks than the client has connections, in a bucket with high latency.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The conformance suite with its heavy cases, and many locks in a distant bucket.
+//! The conformance suite with its heavy cases, and many locks in a bucket with high latency.
 #![cfg(all(unix, feature = "azure", feature = "gcs", feature = "s3"))]
 #![allow(
     clippy::arithmetic_side_effects,

@@ -23,11 +23,11 @@ struct Link {
     objects: Arc<Mutex<HashMap<String, String>>>,
     /// Reads and writes.
     counts: Arc<Mutex<(usize, usize)>>,
-    /// Applies each conditional write, and answers 500.
+    /// Applies each conditional write, and responds with 500.
     loses_answers: bool,
-    /// How many copies of each conditional write get a reset connection in place of their answer.
+    /// How many copies of each conditional write get a reset connection instead of their response.
     resets: Arc<Mutex<usize>>,
-    /// The answers to the next conditional writes, from the last to the first.
+    /// The responses to the next conditional writes, from the last to the first.
     statuses: Arc<Mutex<Vec<u16>>>,
     /// How many copies of each text have arrived.
     copies: Arc<Mutex<HashMap<String, usize>>>,
