@@ -259,7 +259,9 @@ impl FileBackend {
         &self,
         read: impl FnOnce(&Client) -> Result<T, BackendError> + Send + 'static,
     ) -> Result<T, BackendError> {
-        let failed = || BackendError::transient("no thread has read the directory");
+        let failed = || {
+            BackendError::transient("cannot read the directory: the background task did not run")
+        };
         let found = self.client.in_background(read).ok_or_else(failed)?;
         found.await.map_err(|_| failed())?
     }

@@ -96,7 +96,9 @@ impl Client {
         self.wake(key, applied.step.wake, applied.watchers);
         if applied.must_be_durable {
             let sync = self.in_background(move |client| client.directory.sync(&path));
-            let unknown = || BackendError::unknown("no thread has written the lock to the disk");
+            let unknown = || {
+                BackendError::unknown("cannot fsync the lock file: the background task did not run")
+            };
             sync.ok_or_else(unknown)?.await.map_err(|_| unknown())??;
         }
         Ok(applied.step.answer)

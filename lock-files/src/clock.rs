@@ -30,8 +30,8 @@ pub(crate) fn find_boot() -> Result<(), BackendError> {
     };
     if boot.is_none() && cfg!(unix) {
         lock_core::backend::kit::warn(
-            "locks on files go by the wall clock here, and can have two holders if it is set \
-             forward: let this process read /proc/sys/kernel/random/boot_id and /proc/self",
+            "file locks use the wall clock here, and can have two holders if it is set forward: \
+             let this process read /proc/sys/kernel/random/boot_id and /proc/self",
         );
     }
     let _ = BOOT.set(boot.map(|(id, offset)| (hash(id.trim().as_bytes()), offset)));

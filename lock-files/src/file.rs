@@ -46,7 +46,7 @@ fn open_with(options: &OpenOptions, path: &Path) -> Result<Option<File>, Backend
     };
     Err(match fs::symlink_metadata(path) {
         Ok(found) if found.is_symlink() => conflict("a symbolic link", path),
-        Ok(found) if !found.is_file() => conflict("something that is no file", path),
+        Ok(found) if !found.is_file() => conflict("something that is not a regular file", path),
         // Another user has just created the file, and has not shared it with the group yet.
         Ok(found) if found.len() == 0 && error.kind() == ErrorKind::PermissionDenied => {
             of_kind(BackendErrorKind::Transient, "open", path, error)
@@ -85,7 +85,7 @@ impl<'a> LockedFile<'a> {
         match os::names(&found) {
             // A grant in a deleted file would exclude no other process.
             0 => Ok(None),
-            _ if !found.is_file() => Err(conflict("something that is no file", path)),
+            _ if !found.is_file() => Err(conflict("something that is not a regular file", path)),
             _ if self.size > MAX_SIZE => Err(conflict("a file of another program", path)),
             names => {
                 self.is_linked = names > 1;

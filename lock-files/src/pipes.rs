@@ -51,7 +51,7 @@ pub(crate) enum Receiver {
 impl Inbox {
     pub(crate) fn new() -> Result<Self, BackendError> {
         let client = getrandom::u64().map_err(|error| {
-            BackendError::transient(format!("the system gives no random numbers: {error}"))
+            BackendError::transient(format!("cannot generate random numbers: {error}"))
         })?;
         Ok(Self {
             client: format!("{client:016x}"),

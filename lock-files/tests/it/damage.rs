@@ -74,8 +74,8 @@ async fn other_things_at_the_name_are_a_conflict_and_stay_unchanged() {
         ("hard links", |at, target| {
             fs::hard_link(target, at).unwrap()
         }),
-        ("no file", |at, _| fs::create_dir(at).unwrap()),
-        ("no file", |at, _| {
+        ("not a regular file", |at, _| fs::create_dir(at).unwrap()),
+        ("not a regular file", |at, _| {
             nix::unistd::mkfifo(at, Mode::S_IRWXU).unwrap()
         }),
         ("another program", |at, _| {

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::common::*;
 
-/// An attempt of a waiter that the store keeps for an hour. Returns its place if it is refused.
+/// An attempt of a waiter that the store keeps for an hour. Returns its place if the lock is busy.
 async fn wait(client: &FileBackend, place: Option<&Place>) -> Option<Place> {
     let (key, owner) = (key("k"), owner());
     let mut request = AcquireRequest::new(&key, &owner, MINUTE).with_place(place);
