@@ -83,8 +83,7 @@ impl Settings {
         let provider = provider.ok_or(NO_PROVIDER)?;
         let mut authorities = RootCertStore::empty();
         let named = self.authorities.as_deref().map(certificates);
-        let named =
-            named.map(|it| it.ok_or("the file of the authorities has no certificate as PEM"));
+        let named = named.map(|it| it.ok_or("the CA file contains no PEM certificate"));
         let named = named.transpose()?.unwrap_or_default();
         authorities.add_parsable_certificates(named.iter().cloned());
         if named.is_empty() && self.verification.needs_authorities() {
@@ -114,8 +113,8 @@ impl Settings {
         let key = key.map_err(|_| "the client's key is neither PEM nor DER, or it is encrypted")?;
         let config = builder.with_client_auth_cert(chain, key);
         config.map_err(|_| {
-            "the client's certificate must fit its key, and be of X.509 version 3, \
-                 which `openssl x509 -req` makes with `-extfile`"
+            "the client's certificate must match its key, and be of X.509 version 3, which \
+             `openssl x509 -req` makes with `-extfile`"
         })
     }
 }
