@@ -76,7 +76,12 @@ fn missing_rights_on_redis_are_named() {
             "rights:warning eviction:unknown lock",
             "+pexpireat",
         ),
-        (least, 0, "rights:warning eviction:unknown lock", "no order"),
+        (
+            least,
+            0,
+            "rights:warning eviction:unknown lock",
+            "FIFO order",
+        ),
         (
             &least.replace("+del ", ""),
             69,

@@ -240,7 +240,7 @@ fn a_full_redis_keeps_the_history_and_a_signal_ends_the_wait_for_it() {
     std::fs::write(stage.path("full"), "").unwrap();
     let start = fencelock::Moment::now();
     let has_said = |text| stage.read("log").contains(text);
-    eventually("the note is refused", || has_said("the store fails"));
+    eventually("the note is refused", || has_said("the store is failing"));
     job.signal(Signal::TERM);
     assert!(job.code() == 0 && has_said("may run again"));
     assert!(start.elapsed().as_secs() < 100);

@@ -44,7 +44,7 @@ fn a_candidate_tells_once_that_its_store_fails_and_that_it_works_again() {
         let tool = lead(&stage, &url);
         wait_for(
             &stage,
-            "the store fails; trying again (reason: cannot connect to",
+            "the store is failing; retrying (reason: cannot connect to",
             1,
         );
         (tool, stage)
@@ -53,7 +53,10 @@ fn a_candidate_tells_once_that_its_store_fails_and_that_it_works_again() {
     postgres.restart();
     for (_, stage) in &stages {
         wait_for(stage, "leading", 1);
-        assert_eq!([times(stage, "fails"), times(stage, "works again")], [1, 1]);
+        assert_eq!(
+            [times(stage, "is failing"), times(stage, "works again")],
+            [1, 1]
+        );
     }
 }
 

@@ -68,7 +68,7 @@ impl RecordStore for Careless {
             tokio::task::yield_now().await;
         }
         let text = match self.fault {
-            "cuts" => draft.text.chars().take(4000).collect(),
+            "truncates" => draft.text.chars().take(4000).collect(),
             "limit" => draft.text.replace("\"at_most\":2", "\"at_most\":3"),
             _ => draft.text.into(),
         };
@@ -138,7 +138,7 @@ async fn the_extended_check_names_each_fault() {
         "512 bytes",
         "stale",
         "create",
-        "cuts",
+        "truncates",
     ] {
         let error = with(fault)
             .client()
