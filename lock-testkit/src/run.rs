@@ -58,7 +58,10 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
     if !case.is_meant_for::<F>() {
         return;
     }
-    if !F::is_here() {
+    // The parent of a child process has checked it. A check may start the server's program, which
+    // can hang under the child's wrong clock.
+    let child = ChildContext::from_env();
+    if child.is_none() && !F::is_here() {
         return skip_as(case.path(), "the store is not available");
     }
     if let Some(why) = why_not_applicable::<F>(&case) {
@@ -66,7 +69,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
     }
     let _turn = F::SLOW.then(|| load::wait_for_turn(&case));
     let run = async {
-        let fixture = match ChildContext::from_env() {
+        let fixture = match child {
             None => F::start_for(&case).await,
             Some(child) => F::join(child.address())
                 .await

@@ -17,17 +17,8 @@ mod child;
     dead_code,
     unused_imports,
     unreachable_pub,
-    reason = "it is a part of `support`"
+    reason = "each test target needs a part"
 )]
-mod client;
-#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
-#[allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "the tests of the clients need the rest"
-)]
-#[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
 
 #[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]

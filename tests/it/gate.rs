@@ -12,16 +12,8 @@
     dead_code,
     unused_imports,
     unreachable_pub,
-    reason = "it is a part of `support`"
+    reason = "each test target needs a part"
 )]
-mod client;
-#[allow(
-    dead_code,
-    unused_imports,
-    unreachable_pub,
-    reason = "the tests of the clients need the rest"
-)]
-#[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
 
 mod deployments {

@@ -21,9 +21,6 @@ mod candidate;
 mod captures;
 #[cfg(all(feature = "files", unix))]
 mod child;
-#[cfg(all(feature = "redis", unix))]
-#[allow(dead_code, unreachable_pub, reason = "it is a part of `support`")]
-mod client;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod connect;
 mod damaged;
@@ -49,9 +46,8 @@ mod stores;
     dead_code,
     unused_imports,
     unreachable_pub,
-    reason = "the tests of the clients need the rest"
+    reason = "each test target needs a part"
 )]
-#[path = "../../lock-redis-core/tests/suite/support/mod.rs"]
 mod support;
 #[cfg(all(feature = "postgres", feature = "redis", unix))]
 mod two_locks;

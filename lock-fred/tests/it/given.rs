@@ -33,6 +33,7 @@ pub async fn pool(url: &str, size: usize) -> Pool {
 pub struct Given<const IS_POOL: bool>;
 
 impl<const IS_POOL: bool> Deployment for Given<IS_POOL> {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     async fn client(urls: Vec<String>) -> Backend {

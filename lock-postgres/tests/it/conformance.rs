@@ -3,13 +3,12 @@
 use std::convert::Infallible;
 use std::future::ready;
 
+use fixtures::postgres::{Kind, Postgres};
 use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::PostgresServer;
-
-use crate::fixture::{Kind, Postgres};
 
 struct Direct;
 

@@ -10,14 +10,13 @@
 )]
 
 mod capacity;
-mod fixture;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 
+use fixtures::postgres::{Kind, Postgres};
 use lock_core::BackendErrorKind;
 use lock_postgres::PostgresBackend;
 
-use crate::fixture::{Kind, Postgres};
 use crate::support::*;
 
 struct ThroughPooler;

@@ -24,7 +24,6 @@ mod contention;
 mod databases;
 mod diagnosis;
 mod disk;
-mod fixture;
 mod hosts;
 mod latency;
 mod migration;

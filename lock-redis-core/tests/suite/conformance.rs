@@ -12,6 +12,7 @@ use crate::suite::support::*;
 struct Plain;
 
 impl Deployment for Plain {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     async fn client(urls: Vec<String>) -> Backend {
@@ -26,6 +27,7 @@ lock_testkit::extended_conformance!(Deployed<Plain>);
 struct Patient<const RESP: u8>;
 
 impl<const RESP: u8> Deployment for Patient<RESP> {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     async fn client(urls: Vec<String>) -> Backend {

@@ -29,6 +29,7 @@ pub async fn multiplexed(client: &Client) -> Backend {
 pub struct Managed;
 
 impl Deployment for Managed {
+    type Backend = Backend;
     type Servers = RedisServer;
     const GAPS: &'static [Gap] = &[Gap::Order, Gap::SurvivesRestart, Gap::Wakeups];
 
@@ -40,6 +41,7 @@ impl Deployment for Managed {
 pub struct Multiplexed;
 
 impl Deployment for Multiplexed {
+    type Backend = Backend;
     type Servers = RedisServer;
     // The application replaces a broken connection, and knows whether it sends requests again.
     const GAPS: &'static [Gap] = &[

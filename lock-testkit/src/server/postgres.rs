@@ -5,6 +5,7 @@ use std::fmt;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal, getuid, kill_process};
@@ -13,8 +14,12 @@ use super::eventually;
 use super::process::{Directory, Port, Process, data_folder};
 #[cfg(feature = "tls")]
 use super::tls::Identity;
+use crate::skip::skip;
 
 mod changes;
+
+const ADVICE: &str = "no PostgreSQL: install it (apt-get install postgresql), or set \
+                      FENCELOCK_POSTGRES_BIN to the folder of its programs";
 
 /// How many times a start is tried, because the port may be taken.
 const STARTS: u32 = 10;
@@ -47,6 +52,21 @@ pub struct PostgresServer {
 }
 
 impl PostgresServer {
+    /// Whether the server programs are installed. If not, marks the test as [skipped](skip()).
+    ///
+    /// # Panics
+    ///
+    /// If they are not installed and `CI` is set: CI must not skip tests.
+    #[must_use]
+    pub fn is_here() -> bool {
+        let found = is_installed();
+        if !found {
+            assert!(std::env::var_os("CI").is_none(), "{ADVICE}");
+            skip(format_args!("there is {ADVICE}"));
+        }
+        found
+    }
+
     /// Starts a server.
     ///
     /// # Panics
@@ -87,6 +107,7 @@ impl PostgresServer {
     }
 
     fn launched(directory: Directory, settings: &[&str]) -> Self {
+        assert!(is_installed(), "{ADVICE}");
         // Creating a database takes seconds, and copying it does not.
         let (template, data) = (template(), directory.path().join("data"));
         run(Command::new("cp").arg("-a").arg(template).arg(data));
@@ -279,6 +300,14 @@ fn template() -> PathBuf {
         let _ = fs::rename(&data, &template);
     }
     template
+}
+
+fn is_installed() -> bool {
+    static FOUND: LazyLock<bool> = LazyLock::new(|| {
+        let mut version = Command::new(program("initdb"));
+        version.arg("--version").output().is_ok()
+    });
+    *FOUND
 }
 
 /// A program of PostgreSQL. Debian keeps those of each version in a folder of their own.

@@ -11,6 +11,7 @@ use crate::support::*;
 struct Member;
 
 impl Deployment for Member {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     async fn client(urls: Vec<String>) -> Backend {

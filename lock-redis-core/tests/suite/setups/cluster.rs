@@ -9,6 +9,7 @@ use crate::suite::support::*;
 pub struct Cluster;
 
 impl Deployment for Cluster {
+    type Backend = Backend;
     type Servers = RedisCluster;
     const GAPS: &'static [Gap] = &[];
 

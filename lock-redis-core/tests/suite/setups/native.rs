@@ -28,6 +28,7 @@ pub async fn native(url: &str) -> Backend {
 pub struct Native<const RENAMED: bool>;
 
 impl<const RENAMED: bool> Deployment for Native<RENAMED> {
+    type Backend = Backend;
     type Servers = RedisServer;
     const GAPS: &'static [Gap] = GAPS;
     const ALSO: &'static [Ability] = &[];
@@ -76,6 +77,7 @@ pub struct Cluster;
 
 #[cfg(feature = "cluster")]
 impl Deployment for Cluster {
+    type Backend = Backend;
     type Servers = RedisCluster;
     const GAPS: &'static [Gap] = GAPS;
     const ALSO: &'static [Ability] = &[];

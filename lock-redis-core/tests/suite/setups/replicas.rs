@@ -13,6 +13,7 @@ pub fn builder(url: &str, least: u16) -> BackendBuilder {
 pub struct Replicated;
 
 impl Deployment for Replicated {
+    type Backend = Backend;
     type Servers = RedisReplicas;
     const GAPS: &'static [Gap] = &[];
 

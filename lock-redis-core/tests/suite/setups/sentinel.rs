@@ -31,6 +31,7 @@ pub fn monitor(sentinel: &RedisServer, name: &str, port: u16) {
 pub struct Sentinel;
 
 impl Deployment for Sentinel {
+    type Backend = Backend;
     type Servers = RedisSentinel;
     const GAPS: &'static [Gap] = &[];
 

@@ -9,6 +9,7 @@ use crate::suite::support::*;
 pub struct LeastRights;
 
 impl Deployment for LeastRights {
+    type Backend = Backend;
     type Servers = RedisServer;
     const PREFIX: &'static str = "lock:";
 
@@ -26,6 +27,7 @@ impl Deployment for LeastRights {
 pub struct KeepsData;
 
 impl Deployment for KeepsData {
+    type Backend = Backend;
     type Servers = RedisServer;
     const GAPS: &'static [Gap] = &[];
     // Each waiter gets the lock from the server.

@@ -16,6 +16,7 @@ pub fn options(identity: Identity) -> RedisOptions {
 pub struct Tls;
 
 impl Deployment for Tls {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     fn options() -> RedisOptions {

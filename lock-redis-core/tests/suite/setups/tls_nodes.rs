@@ -12,6 +12,7 @@ pub fn options() -> RedisOptions {
 pub struct Cluster;
 
 impl Deployment for Cluster {
+    type Backend = Backend;
     type Servers = RedisCluster;
     const PREFIX: &'static str = "lock:";
 

@@ -8,6 +8,7 @@ use crate::suite::support::*;
 pub struct Valkey;
 
 impl Deployment for Valkey {
+    type Backend = Backend;
     type Servers = RedisServer;
 
     fn is_here() -> bool {
@@ -28,6 +29,7 @@ pub struct Cluster;
 
 #[cfg(feature = "cluster")]
 impl Deployment for Cluster {
+    type Backend = Backend;
     type Servers = RedisCluster;
 
     fn is_here() -> bool {

@@ -81,14 +81,3 @@ pub fn refusals(server: &RedisServer) -> Vec<String> {
     }
     refused
 }
-
-/// Everything that the server rejected for lack of a permission.
-pub fn all_refusals(server: &RedisServer) -> Vec<String> {
-    let log = server.cli(&["ACL", "LOG"]);
-    let objects = log.array().iter().map(|entry| {
-        let mut fields = entry.array().iter();
-        fields.find(|field| matches!(field, Reply::Bulk(name) if name == b"object"));
-        fields.next().unwrap().text()
-    });
-    objects.collect()
-}

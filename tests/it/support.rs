@@ -1,18 +1,27 @@
-//! What the support of the Redis tests needs to know of the client.
+//! Clients of Redis, and all of `fixtures::redis`.
 
 pub use fencelock::{RedisBackend as Backend, RedisBackendBuilder as BackendBuilder, prefix};
-
-use crate::support::*;
-
-/// Commands that the client sends on each new connection, and that may be refused.
-pub const ASKED_WHEN_CONNECTING: [&str; 0] = [];
-
-/// The permissions for these commands.
-pub const RIGHTS_TO_ASK: &str = "";
+pub use fixtures::redis::*;
 
 /// A client that connects at its first call, for a test that is not about timeouts.
 pub fn lazy(url: &str) -> Backend {
     patient(Backend::builder(url)).connect_lazy().unwrap()
+}
+
+/// The same, but it has connected.
+pub async fn connected(url: impl AsRef<str>) -> Backend {
+    patient(Backend::builder(url)).connect().await.unwrap()
+}
+
+/// The default timeouts can be too short on a busy machine.
+pub fn patient(builder: BackendBuilder) -> BackendBuilder {
+    let builder = builder.with_connect_timeout(20 * SECOND);
+    builder.with_response_timeout(20 * SECOND)
+}
+
+/// Locks on a client of their own, as another process has them.
+pub async fn locks(server: &RedisServer) -> Locks {
+    Locks::new(connected(server.url()).await).with_options(lasting())
 }
 
 /// Locks of each of our client libraries.
