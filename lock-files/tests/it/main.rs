@@ -10,7 +10,6 @@
 
 mod clocks;
 mod common;
-mod conformance;
 mod damage;
 mod directory;
 mod sweep;

@@ -8,7 +8,6 @@
 )]
 
 mod blocking;
-mod conformance;
 mod faults;
 mod flow;
 mod histories;

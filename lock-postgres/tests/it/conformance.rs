@@ -1,25 +1,13 @@
-//! The conformance suite of lock-testkit and its deployment cases, with connections of our own.
+//! The deployment cases of lock-testkit, with connections of our own.
 
 use std::convert::Infallible;
 use std::future::ready;
 
-use fixtures::postgres::{Kind, Postgres};
 use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 use lock_testkit::server::PostgresServer;
-
-struct Direct;
-
-impl Kind for Direct {
-    async fn client(server: &str, _: &str) -> PostgresBackend {
-        PostgresBackend::connect(server).await.unwrap()
-    }
-}
-
-lock_testkit::conformance!(Postgres<Direct>);
-lock_testkit::extended_conformance!(Postgres<Direct>);
 
 /// A primary, and after it its standby if there is one.
 struct Servers<const HAS_STANDBY: bool>(Vec<PostgresServer>);

@@ -1,4 +1,4 @@
-//! The conformance suite of lock-testkit on one plain server, and its deployment cases.
+//! The deployment cases of lock-testkit on one plain server.
 
 use std::convert::Infallible;
 use std::sync::Mutex;
@@ -6,22 +6,8 @@ use std::sync::Mutex;
 use lock_testkit::deployment::{self, Password, User, UserChange};
 use lock_testkit::deployment_cases;
 
-use crate::suite::support::fixture::{Deployed, Deployment, Networked, url_at};
+use crate::suite::support::fixture::{Deployment, Networked, url_at};
 use crate::suite::support::*;
-
-struct Plain;
-
-impl Deployment for Plain {
-    type Backend = Backend;
-    type Servers = RedisServer;
-
-    async fn client(urls: Vec<String>) -> Backend {
-        connected(&urls[0]).await
-    }
-}
-
-lock_testkit::conformance!(Deployed<Plain>);
-lock_testkit::extended_conformance!(Deployed<Plain>);
 
 /// Clients with long timeouts, for this version of the protocol.
 struct Patient<const RESP: u8>;

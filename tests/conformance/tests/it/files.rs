@@ -1,14 +1,13 @@
-//! The conformance suite.
+//! A directory of its own for each case.
 
 use std::fs::{self, File};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use fixtures::files::{CLOCK_ID, Folder, change_header, file_of};
 use lock_core::{ForceRelease, LockKey};
 use lock_files::FileBackend;
 use lock_testkit::{Ability, Fixture, Gap};
-
-use crate::common::{CLOCK_ID, Folder, change_header, file_of};
 
 struct Files {
     directory: PathBuf,

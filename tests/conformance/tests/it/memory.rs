@@ -1,12 +1,11 @@
-//! The conformance suite of lock-testkit, in virtual and in real time, and with different hand-off
-//! settings.
+//! The store in memory, in virtual and in real time, and with different hand-off settings.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::{BackendError, ForceRelease, LockKey, PassingOn};
-use lock_memory::{MemoryBackend, lock_core};
+use lock_memory::MemoryBackend;
 use lock_testkit::{Ability, Fixture, Gap};
 
 const ENDLESS: u16 = u16::MAX;

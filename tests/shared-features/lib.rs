@@ -1,1 +1,0 @@
-//! This package has no code: see its manifest.
