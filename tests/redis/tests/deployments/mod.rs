@@ -1,0 +1,18 @@
+//! Everything that is more than one plain Redis server: clusters, Sentinel, replicas, quorums, TLS
+//! and Valkey.
+
+mod by_url;
+mod cluster;
+mod cut_off;
+mod distance;
+mod late_copies;
+mod native;
+mod quorum;
+mod replicas;
+mod sentinel;
+mod shard_channels;
+mod shared_waits;
+mod steps;
+mod tls;
+mod tls_nodes;
+mod valkey;

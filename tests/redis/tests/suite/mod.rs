@@ -1,0 +1,24 @@
+//! The tests of both clients on one plain server.
+
+mod batches;
+mod conformance;
+mod connections;
+mod credentials;
+mod eviction;
+mod faults;
+mod fencing;
+mod force;
+mod hung_login;
+mod latency;
+mod list;
+mod managed;
+mod mistakes;
+mod proxied;
+mod queue;
+mod runtimes;
+pub mod scale;
+mod security;
+mod urls;
+mod wakeups;
+mod warnings;
+mod wire;
