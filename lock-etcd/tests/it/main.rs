@@ -15,9 +15,9 @@ mod keys;
 mod late_copies;
 mod latency;
 mod members;
-mod network;
 mod queue;
 mod requests;
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 #[cfg(feature = "tls-ring")]
 mod tls;

@@ -1,4 +1,4 @@
-//! The conformance suite with its heavy cases, many elections, and a restart of the server.
+//! The conformance suite with its heavy cases and a restart of the server.
 #![cfg(all(unix, feature = "client"))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -9,7 +9,6 @@
     reason = "tests"
 )]
 
-mod capacity;
 mod conformance;
 mod upgrade;
 

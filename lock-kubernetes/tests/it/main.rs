@@ -17,7 +17,6 @@ mod leases;
 mod limits;
 mod rights;
 mod urls;
-mod with_proxies;
 
 use fixtures::cluster as server;
 

@@ -1,5 +1,4 @@
-//! The deployment cases, with the client of a URL. They have the default timeouts. By the name of
-//! this module they run last, when the servers have started and the suite has ended.
+//! The deployment cases, with the client of a URL. They have the default timeouts.
 
 use std::fs;
 use std::net::TcpListener;

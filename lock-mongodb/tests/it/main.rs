@@ -9,10 +9,10 @@
 
 mod collection;
 mod conformance;
-mod deployment;
 mod failover;
 mod members;
 mod requests;
 mod security;
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 mod urls;

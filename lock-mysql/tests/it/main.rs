@@ -8,8 +8,6 @@
 )]
 
 mod check;
-mod conformance;
-mod deployment;
 mod failover;
 mod latency;
 mod mistakes;
@@ -18,6 +16,7 @@ mod plugins;
 mod queue;
 mod rejections;
 mod settings;
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 #[cfg(feature = "tls-ring")]
 mod tls;

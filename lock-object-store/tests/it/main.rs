@@ -13,27 +13,11 @@ mod conformance;
 mod files;
 mod requests;
 mod servers;
+mod support;
 mod urls;
-mod with_proxies;
 
 use fixtures::bucket as server;
-
-use std::time::Duration;
-
-use lock_core::{BackendError, LockBackend, Locks};
-use lock_object_store::ObjectStoreBackend;
+use support::*;
 
 /// The target `full` has them.
 const SKIPS_HEAVY_CASES: bool = true;
-
-const SECOND: Duration = Duration::from_secs(1);
-
-async fn connect(url: &str) -> Result<ObjectStoreBackend, BackendError> {
-    let builder = ObjectStoreBackend::builder(url).with_variables(server::KEYS);
-    builder.connect().await
-}
-
-/// Locks whose requests may be slow.
-fn patient(backend: impl LockBackend) -> Locks {
-    Locks::new(backend).with_op_timeout(20 * SECOND)
-}

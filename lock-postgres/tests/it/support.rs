@@ -119,3 +119,9 @@ pub(crate) async fn until(server: &PostgresServer, statement: &str, expected: &s
 pub(crate) fn assert_says(error: &impl Display, part: &str) {
     assert!(error.to_string().contains(part), "{error}");
 }
+
+pub(crate) fn url(user: &str, ports: &[u16]) -> String {
+    let hosts = ports.iter().map(|port| format!("127.0.0.1:{port}"));
+    let hosts = hosts.collect::<Vec<_>>().join(",");
+    format!("postgres://{user}@{hosts}/postgres")
+}

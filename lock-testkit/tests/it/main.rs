@@ -15,7 +15,6 @@ mod faulty;
 mod gaps;
 #[cfg(target_os = "linux")]
 mod nemesis;
-mod networked;
 #[cfg(unix)]
 mod processes;
 mod promises;

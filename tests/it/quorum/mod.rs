@@ -10,7 +10,6 @@ use crate::support::*;
 mod faults;
 mod late_copies;
 mod replicas;
-mod slow;
 
 /// Makes a client for a URL.
 type Client = fn(&str) -> Arc<dyn LockBackend>;

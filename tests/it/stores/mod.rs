@@ -7,7 +7,6 @@ use crate::support::*;
 
 mod errors;
 mod jobs;
-mod pollers;
 mod runtime_end;
 mod sets;
 

@@ -1,4 +1,4 @@
-//! The nemesis on the slow stores, and the programs of the manual as it prints them.
+//! The programs of the manual as it prints them.
 #![cfg(all(
     feature = "fred",
     feature = "postgres",
@@ -16,7 +16,5 @@
 mod manual;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod output;
-#[cfg(feature = "cloud")]
-mod record_stores;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod runs;

@@ -1,4 +1,4 @@
-//! The nemesis on the quick stores, and with each broken rule.
+//! The nemesis with each broken rule.
 #![cfg(all(
     feature = "fred",
     feature = "postgres",
@@ -14,6 +14,7 @@
 )]
 
 mod broken;
+#[allow(dead_code, reason = "each test target needs a part")]
 mod output;
+#[allow(dead_code, reason = "each test target needs a part")]
 mod runs;
-mod stores;

@@ -1,6 +1,5 @@
 //! Through a pooler, with clients of the application's, and with TLS.
 
-mod pollers;
 mod stalls;
 #[cfg(feature = "tls-ring")]
 mod tls;
@@ -12,8 +11,6 @@ mod sqlx_0_8 {
 
     #[path = "sqlx.rs"]
     mod tests;
-
-    lock_testkit::deployment_cases!(tests::OneServer: connections);
 }
 
 #[cfg(feature = "sqlx-0_9")]
@@ -24,11 +21,6 @@ mod sqlx_0_9 {
     #[path = "sqlx.rs"]
     #[allow(clippy::duplicate_mod, reason = "it gets another version of sqlx")]
     mod tests;
-
-    // A pool has one host, and the application changes its password.
-    lock_testkit::deployment_cases!(
-        tests::OneServer: connections, late_copies, distance, slowness, capacity, silence, latency
-    );
 }
 
 use std::sync::Arc;

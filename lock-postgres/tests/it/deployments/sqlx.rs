@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use lock_core::{
-    BackendError, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks,
-    Ownership, Renew, RenewRequest,
+    BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks, Ownership, Renew,
+    RenewRequest,
 };
 use lock_postgres::PostgresBackend;
-use lock_testkit::deployment::Deployment;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::task::JoinSet;
@@ -24,26 +23,6 @@ fn pool(url: &str) -> PgPool {
         .unwrap()
         .extra_float_digits(None);
     PgPoolOptions::new().connect_lazy_with(options)
-}
-
-pub(super) struct OneServer(PostgresServer);
-
-impl Deployment for OneServer {
-    type Backend = PostgresBackend;
-
-    async fn start() -> Self {
-        Self(server_and_client().await.0)
-    }
-
-    fn ports(&self) -> Vec<u16> {
-        vec![self.0.port()]
-    }
-
-    async fn client(&self, ports: &[u16]) -> Result<PostgresBackend, BackendError> {
-        let url = format!("postgres://postgres@127.0.0.1:{}/postgres", ports[0]);
-        let backend = PostgresBackend::from_sqlx(&pool(&url))?;
-        backend.migrate().await.map(|()| backend)
-    }
 }
 
 #[tokio::test]

@@ -4,8 +4,8 @@
 use futures_util::future::join_all;
 use lock_testkit::server::RedisCluster;
 
-use super::steps::*;
 use crate::setups::cluster::Cluster;
+use crate::setups::steps::*;
 use crate::support::fixture::{Deployment, shared};
 use crate::support::*;
 
@@ -523,4 +523,28 @@ async fn an_unresponsive_master_is_replaced_by_its_successor() {
     let cluster = RedisCluster::start_with_replicas();
     let backend = impatient(Backend::cluster(cluster.urls()), 5 * SECOND).await;
     locks_outlive_their_server(cluster, backend, |master| master.pause()).await;
+}
+
+#[tokio::test]
+async fn a_late_grant_of_a_former_primary_does_not_count() {
+    let cluster = RedisCluster::start_with_replicas();
+    let backend = patient(Backend::cluster(cluster.urls()))
+        .connect()
+        .await
+        .unwrap();
+    let lock = Locks::new(backend.clone()).lock("k");
+    lock.acquire().await.unwrap().release().await.unwrap();
+    let (old, me) = (cluster.server_of("k"), owner());
+    old.pause();
+    let late = backend.try_acquire(lock_core::AcquireRequest::new(lock.key(), &me, 60 * SECOND));
+    let (late, guard) = tokio::join!(biased; late, async {
+        let guard = lock.clone().with_wait(60 * SECOND).acquire().await;
+        old.resume();
+        guard.unwrap()
+    });
+    assert!(guard.is_held());
+    assert!(
+        !matches!(late, Ok(lock_core::Attempt::Granted(_))),
+        "{late:?}"
+    );
 }

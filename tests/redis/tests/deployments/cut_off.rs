@@ -1,6 +1,6 @@
 //! A primary that is cut off from its cluster, and that its clients can still reach.
 
-use super::steps::proxied;
+use crate::setups::steps::proxied;
 use crate::support::*;
 
 /// Three primaries have the same share of the slots.

@@ -4,15 +4,12 @@
 mod by_url;
 mod cluster;
 mod cut_off;
-mod distance;
-mod late_copies;
 mod native;
 mod quorum;
 mod replicas;
 mod sentinel;
 mod shard_channels;
 mod shared_waits;
-mod steps;
 mod tls;
 mod tls_nodes;
 mod valkey;

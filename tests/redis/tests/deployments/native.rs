@@ -5,19 +5,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lock_core::ForceRelease;
 use lock_testkit::server::Program;
 
-use super::steps::*;
 use crate::setups::native::*;
-use crate::support::fixture::{Deployment, Networked};
+use crate::setups::steps::*;
+use crate::support::fixture::Deployment;
 use crate::support::rewriting::rewriting;
 use crate::support::*;
 
 /// `None` if Valkey is not installed.
 fn valkey() -> Option<RedisServer> {
     Program::Valkey.is_here().then(|| options().start())
-}
-
-mod delifeq {
-    lock_testkit::deployment_cases!(super::Networked<super::Native<false>>: late_copies);
 }
 
 mod on_a_cluster {

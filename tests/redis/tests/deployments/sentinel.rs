@@ -1,13 +1,12 @@
 //! Locks on the primary that sentinels know, also after a failover.
 
-mod cases;
 mod switches;
 
 use futures_util::future::join_all;
 use lock_testkit::server::RedisSentinel;
 
-use super::steps::*;
 use crate::setups::sentinel::*;
+use crate::setups::steps::*;
 use crate::support::fixture::shared;
 use crate::support::*;
 

@@ -2,7 +2,7 @@
 
 use lock_testkit::server::{Authority, RedisCluster, RedisSentinel};
 
-use super::steps::*;
+use crate::setups::steps::*;
 use crate::setups::tls::AUTHORITY;
 use crate::setups::tls_nodes::{Cluster, options};
 use crate::support::fixture::shared;

@@ -27,7 +27,7 @@ async fn a_server_says_whether_it_may_evict_locks() {
 /// Its scripts, redirections and messages in a cluster are those of Redis.
 mod cluster {
     use super::*;
-    use crate::deployments::steps::stay_held_while_their_slot_moves;
+    use crate::setups::steps::stay_held_while_their_slot_moves;
     use crate::support::fixture::shared;
 
     #[test]

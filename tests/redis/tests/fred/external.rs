@@ -12,7 +12,6 @@ use lock_fred::fred::types::config::Server;
 use lock_fred::fred::{self, cmd};
 
 use crate::fred::given::*;
-use crate::support::fixture::Networked;
 use crate::support::*;
 
 /// Such a client, and a backend on it.
@@ -21,8 +20,6 @@ async fn client_and_backend(url: &str) -> (Client, Backend) {
     let backend = Backend::from_client(client.clone()).unwrap();
     (client, backend)
 }
-
-lock_testkit::deployment_cases!(Networked<Given<false>>: late_copies);
 
 #[tokio::test]
 async fn external_clients_work() {

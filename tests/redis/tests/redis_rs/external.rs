@@ -4,7 +4,6 @@ use lock_redis::redis::Client;
 
 use crate::redis_rs::given::*;
 use crate::suite::scale::a_hundred_waiters_do_not_delay_releases;
-use crate::support::fixture::Networked;
 use crate::support::*;
 
 #[tokio::test]
@@ -32,8 +31,6 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
     // This one, and that of the test itself.
     eventually("two connections", async || connections(&server) == 2).await;
 }
-
-lock_testkit::deployment_cases!(Networked<Managed>: late_copies);
 
 mod deployments {
     use super::*;

@@ -5,6 +5,7 @@ pub mod native;
 pub mod replicas;
 pub mod sentinel;
 pub mod settings;
+pub mod steps;
 pub mod tls;
 pub mod tls_nodes;
 pub mod valkey;

@@ -1,15 +1,12 @@
 //! The tests of both clients on one plain server.
 
 mod batches;
-mod conformance;
-mod connections;
 mod credentials;
 mod eviction;
 mod faults;
 mod fencing;
 mod force;
 mod hung_login;
-mod latency;
 mod list;
 mod managed;
 mod mistakes;

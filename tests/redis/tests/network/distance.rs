@@ -191,7 +191,7 @@ async fn a_distant_cluster_works() {
     let cluster = RedisCluster::start();
     let nodes = cluster.nodes.iter();
     let proxies: Vec<_> = nodes.map(|node| TcpProxy::start(node.port())).collect();
-    super::steps::announce(&cluster, proxies.iter().map(TcpProxy::port).collect()).await;
+    crate::setups::steps::announce(&cluster, proxies.iter().map(TcpProxy::port).collect()).await;
     // The node that the application names does not have the locks.
     let seed = (cluster.master_of(cluster.slot_of("k")) + 1) % proxies.len();
     let far = Backend::cluster([url_behind(&proxies[seed], &cluster.nodes[seed])]);

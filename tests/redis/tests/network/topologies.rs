@@ -79,31 +79,6 @@ mod cluster {
         }
     }
 
-    #[tokio::test]
-    async fn a_late_grant_of_a_former_primary_does_not_count() {
-        let cluster = RedisCluster::start_with_replicas();
-        let backend = patient(Backend::cluster(cluster.urls()))
-            .connect()
-            .await
-            .unwrap();
-        let lock = Locks::new(backend.clone()).lock("k");
-        lock.acquire().await.unwrap().release().await.unwrap();
-        let (old, me) = (cluster.server_of("k"), owner());
-        old.pause();
-        let late =
-            backend.try_acquire(lock_core::AcquireRequest::new(lock.key(), &me, 60 * SECOND));
-        let (late, guard) = tokio::join!(biased; late, async {
-            let guard = lock.clone().with_wait(60 * SECOND).acquire().await;
-            old.resume();
-            guard.unwrap()
-        });
-        assert!(guard.is_held());
-        assert!(
-            !matches!(late, Ok(lock_core::Attempt::Granted(_))),
-            "{late:?}"
-        );
-    }
-
     /// Connects `client` to the port `to`, and replaces one number in the replies by another.
     async fn relay(mut client: TcpStream, to: u16, numbers: [u16; 2]) -> io::Result<()> {
         let mut server = TcpStream::connect(("127.0.0.1", to)).await?;

@@ -1,0 +1,16 @@
+//! The deployment cases of lock-testkit.
+#![cfg(all(unix, feature = "client"))]
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests"
+)]
+
+#[allow(dead_code, reason = "each test target needs a part")]
+mod common;
+mod with_proxies;
+
+use fixtures::cluster as server;

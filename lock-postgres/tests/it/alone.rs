@@ -1,0 +1,15 @@
+//! Waiters that poll. They need many round trips within one time limit, so no other program may
+//! run at the same time.
+#![cfg(unix)]
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests"
+)]
+
+mod pollers;
+#[allow(dead_code, unused_imports, reason = "each test target needs a part")]
+mod support;
