@@ -90,6 +90,7 @@ pub mod waiting;
 ///
 /// A need is a [`Gap`](crate::Gap) that the fixture must not declare for the case to run. Some
 /// cases also need an [`Ability`](crate::Ability) that it must declare.
+// A new case that calls the backend directly also belongs in `protocol.rs`.
 #[macro_export]
 macro_rules! for_each_case {
     ([$($callback:tt)+] $($arguments:tt)*) => {

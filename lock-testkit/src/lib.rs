@@ -65,6 +65,12 @@
 //! The test harness counts a case that does not run as passed. Subtract the lines on stderr that
 //! begin with `NOT APPLICABLE` or `SKIPPED`.
 //!
+//! # Other versions of a server
+//!
+//! With `FENCELOCK_CASES=protocol`, only the cases that test how the backend talks to its store
+//! run, which is about half of them. The others do not apply. Use it to repeat the suite on another
+//! version or deployment of the server.
+//!
 //! # Parts
 //!
 //! - [`Fixture`] starts the store and creates its clients. Its optional hooks do what a client
@@ -237,6 +243,7 @@ mod mutations;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 mod progress;
+mod protocol;
 pub mod proxy;
 mod relay;
 mod report;

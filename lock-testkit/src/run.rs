@@ -15,6 +15,7 @@ use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::load;
 use crate::progress::Progress;
+use crate::protocol;
 use crate::skip::{not_applicable_as, skip_as};
 use crate::strict::is_strict;
 use crate::timeouts::{StallWatch, time_out};
@@ -141,6 +142,9 @@ pub fn __run_test<F: Fixture>(test: &'static str) {
 
 /// What the fixture has declared that rules `case` out, if anything.
 fn why_not_applicable<F: Fixture>(case: &Case) -> Option<String> {
+    if protocol::is_left_out(&case.path()) {
+        return Some(protocol::LEFT_OUT.to_owned());
+    }
     if load::is_skipped::<F>(case) {
         return Some("this run has no heavy cases".to_owned());
     }

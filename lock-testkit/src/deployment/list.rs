@@ -4,8 +4,9 @@ use std::fmt;
 use std::pin::Pin;
 
 use super::{Deployment, Servers};
+use crate::protocol;
 use crate::run::block_on;
-use crate::skip::skip;
+use crate::skip::{not_applicable, skip};
 
 /// Creates a `#[test]` for each case of these topics, in one module per topic, for a
 /// [`Deployment`].
@@ -234,6 +235,9 @@ impl Case {
     ///
     /// If the backend breaks the case's promise, or the case takes longer than two minutes.
     pub fn run<D: Deployment>(self) {
+        if protocol::is_left_out(self.name) {
+            return not_applicable(protocol::LEFT_OUT);
+        }
         if !D::is_here() {
             return skip("the store is not available");
         }

@@ -21,6 +21,7 @@ use crate::deployment::{self, Servers};
 use crate::erased::Erased;
 use crate::extended;
 use crate::gap::Gap;
+use crate::protocol;
 use crate::run::block_on;
 use crate::skip::not_applicable_as;
 
@@ -139,6 +140,9 @@ impl Suite {
         if let (Some(child), Test::Conformance(_, function)) = (ChildContext::from_env(), test) {
             let fixture = Served::in_child_process(store, &child.address());
             return block_on(&path, false, function(Erased::new(fixture)));
+        }
+        if protocol::is_left_out(&path) {
+            return not_applicable_as(path, protocol::LEFT_OUT);
         }
         let (server, profile) = self.shared();
         if let Some(lack) = untested::lack(profile, &test) {
