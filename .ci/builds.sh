@@ -10,7 +10,7 @@ clippy() {
 # `--all-targets` lacks those with `test = false`.
 lint_workspace() {
     clippy --workspace "$@" --all-targets
-    clippy --workspace "$@" --test gate --test full
+    clippy --workspace "$@" --test '*'
 }
 
 lints() { lint_workspace --all-features; }
@@ -21,7 +21,8 @@ documentation() {
 
 no_features() {
     # Without kube and tonic a second time. The command with each store alone checks these two.
-    lint_workspace --no-default-features --exclude=lock-{kubernetes,etcd}
+    # The tests of Redis would turn on the features of its clients.
+    lint_workspace --no-default-features --exclude={lock-kubernetes,lock-etcd,redis-tests}
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --package fencelock --no-deps --no-default-features
 }
 

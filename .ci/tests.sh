@@ -1,14 +1,8 @@
 # shellcheck shell=bash disable=SC2016,SC2154
-# The steps of `.ci/run` that run tests.
+# The steps of `.ci/run` that run tests. PROGRAMS are packages or `package/target`, with commas.
 
 # A small number that follows from the seed.
 export choice=$((10#$FENCELOCK_SEED & 0xfffff))
-
-# selecting FUNCTION COMMAND..: `scripts/test` passes its list of tests through that function.
-selecting() {
-    export -f "${1?}"
-    FENCELOCK_SELECT=$1 "${@:2}"
-}
 
 # The README's command, as on a new machine: it sees only the programs of a minimal Debian, Rust, and
 # what it installs itself.
@@ -17,59 +11,57 @@ first_tests() {
     install_system_servers
     mkdir "$work/bin"
     packages=$(dpkg-query -Wf '${db:Status-Status} ${Priority} ${Essential} ${binary:Package}\n' |
-        awk '$1 == "installed" && / (required|yes) | (binutils|gcc|postgresql|redis)/ { print $NF }')
+        awk '$1 == "installed" && / (required|yes) | (binutils|faketime|gcc|postgresql|redis)/ { print $NF }')
     { xargs dpkg -L <<<"$packages" | grep -E '^(/usr)?/s?bin/.' && which awk cc cargo rustc rustdoc redis-server; } |
         xargs -I % ln -sf % "$work/bin"
-    # The kit also looks for this server outside the path.
-    ln -s /bin/false "$work/bin/pgbouncer"
     unset "${!FENCELOCK_REDIS@}" "${!FENCELOCK_POSTGRES@}" "${!FENCELOCK_VALKEY@}"
-    export tested=$work/tested
-    PATH=$work/bin selecting all_and_remember scripts/test
+    PATH=$work/bin scripts/test
 }
-
-all_and_remember() { tee "$tested"; }
 
 build() { scripts/test --gate --locked --no-run; }
 
-# Of the first tests, this repeats only the direct cases, on the newest Redis and PostgreSQL.
-tests() {
-    export tested=$work/tested
-    touch "$tested"
-    selecting not_tested scripts/test --gate
+# Each test target runs in the gate, or a step of another part names it.
+all_targets_run() {
+    local run named target pattern missing=()
+    run=$(scripts/test --gate -- --list 2>&1 | grep -oP '^\S+/\S+(?= )' | uniq)
+    named=$(grep -oP '\b(variants|all_clients|slow_store|manual|with_other_libraries) \K[^ ;]+' <<<"$parts" | tr , '\n')
+    # A library may have no unit test, so any program of its package stands for it.
+    query '$ours[] | .name as $package | .targets[] | select(.kind == ["test"] or .test)
+        | "\($package)/\(if .kind == ["test"] then .name else "*" end)"' >"$work/targets"
+    while read -r target; do
+        while read -r pattern; do
+            # shellcheck disable=SC2053
+            [[ $target != $pattern && $target != $pattern/* && $pattern != $target ]] || continue 2
+        done <<<"$run"$'\n'"$named"
+        missing+=("$target")
+    done <"$work/targets"
+    [ -z "${missing[*]}" ] || die "no step runs a test of: ${missing[*]}"
 }
 
-not_tested() {
-    matching -v "$(direct_cases | sed 's,^,^lock-(fred|postgres|redis)/.*,')" "$tested" >"$tested.once"
-    grep -vxFf "$tested.once" | matching -v "$simulated"
-}
+# What `scripts/test --gate` adds to the first tests.
+tests() { scripts/test --gate --exclude={lock-core,conformance}; }
 
-# The cases in real time that the gate leaves to the simulation of connections.
-connections() { selecting of_simulated scripts/test --gate --test it --test gate; }
+core_doctests() { scripts/test --only=lock-core --doc; }
 
-of_simulated() { matching "$simulated"; }
+# The first tests ran on the servers of the system.
+newest_servers() { FENCELOCK_CASES=protocol scripts/test --gate --only=conformance --without={files,memory}::; }
 
-# variants PACKAGES [OPTION..]: their targets `full`, with the conformance suite on other deployments.
-variants() { selecting sample_of_variants scripts/test --gate --only="$1" --test full "${@:2}"; }
-
-# Each deployment gets the cases of the protocol. The seed chooses one deployment for the whole
-# suite, and the Redis client for each.
-sample_of_variants() {
-    cases=$(protocol_cases | paste -sd'|' -) awk -v seed="$choice" '
-        # Each suite has one test `report`, beside its tests `promise::case`.
-        { line[NR] = $0 }
-        sub(/::report$/, "", $2) && !number[$2] { number[$2] = ++count }
-        END { for (i = 1; i <= NR; i++) {
-            $0 = line[i]
-            variant = sub(/::[^:]+::[^:]+$/, "", $2) ? number[$2] : 0
-            if (variant && / suite::/ && (variant + int(seed / count)) % 2 == ($1 ~ /fred/)) continue
-            if (!variant || variant == seed % count + 1 || line[i] ~ ENVIRON["cases"]) print line[i]
-        } }'
+# variants PROGRAMS: targets `full`, with the conformance suite on other deployments. Each deployment
+# gets the cases of the protocol, and the seed chooses one of them for the whole suite.
+variants() {
+    local full=(scripts/test --gate --test '*full') suites program module
+    FENCELOCK_CASES=protocol "${full[@]}" --only="$1"
+    # Each suite has one test `report`.
+    mapfile -t suites < <("${full[@]}" --only="$1" -- --list ::report 2>&1 | sed -n 's/::report$//p')
+    [ "${#suites[@]}" -gt 0 ] || return 0
+    read -r program module <<<"${suites[choice % ${#suites[@]}]}"
+    "${full[@]}" --only="$program" "$module::"
 }
 
 versions() { scripts/test --versions --only="$1"; }
 
 # nemesis STORE: a minute of faults for each test of that store.
-nemesis() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} scripts/test --gate --only=tools --test gate "stores::$1"; }
+nemesis() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} scripts/test --gate --only=tools/alone "stores::$1"; }
 
 # `nemesis mysql` runs on MariaDB.
 nemesis_on_mysql() {
@@ -81,16 +73,15 @@ nemesis_on_mysql() {
 mariadb_plugins() {
     scripts/need /usr/sbin/mariadbd mariadb-server-core mariadb
     use_servers 'mariadb-plugins FENCELOCK_MARIADB_PLUGINS'
-    PATH=$PATH:$PWD/scripts scripts/test --gate --only=lock-mysql --test it plugins::
+    PATH=$PATH:$PWD/scripts scripts/test --gate --only=lock-mysql/it plugins::
 }
 
 # batches always | never: each request to Redis is in a batch, or none.
 batches() {
-    export FENCELOCK_BATCHES=$1 FENCELOCK_NEMESIS_SECONDS=20
-    selecting of_batches scripts/test --gate --only=lock-redis,tools
+    export FENCELOCK_BATCHES=$1 FENCELOCK_CASES=protocol FENCELOCK_NEMESIS_SECONDS=20
+    scripts/test --gate --only='conformance,redis-tests/redis_rs_it,redis-tests/redis_rs_network' redis_rs:: one_server:: soak::
+    nemesis redis_keeps
 }
-
-of_batches() { matching '/it |^tools' | matching -e "$(protocol_cases)" -e 'proxied::soak|with_both_clients'; }
 
 # An application that turns on more features of fred. It needs a build of its own, with the versions
 # of our Cargo.lock.
@@ -105,29 +96,21 @@ fred_features() {
 # One build for the clients that the gate only lints.
 with_all_clients() { scripts/test --all --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools} "$@"; }
 
-# other_client NAME: the tests of one of them.
-other_client() {
-    export client=$1 FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60}
-    selecting of_client with_all_clients --tests --test={gate,full} --without=manual::
+# all_clients PROGRAMS [ARGUMENT..]: runs them from that build.
+all_clients() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} with_all_clients --only="$1" "${@:2}"; }
+
+# slow_store PACKAGE: its target `full` has the whole suite, of which `it` has a part.
+slow_store() {
+    all_clients "$1" --tests --test=alone --without=conformance::
+    all_clients "$1/full"
 }
 
 other_doctests() { with_all_clients --doc; }
 
-# The targets `full` of the slow stores have their whole suite, of which `it` has a part.
-of_client() {
-    case $client in
-        kubernetes) matching 'kubernetes|stored::leases|^lock-cli/it records::' ;;
-        buckets) matching 'object.store|buckets|stored::objects' ;;
-        mongodb) matching mongodb ;;
-        sqlx) matching 'sqlx|bank|^lock-postgres/gate .*serializable_default' ;;
-        facade) matching '^(fencelock|lock-cli)/fencelock |^released/released |^fencelock/it connect::' ;;
-    esac | matching -v '^lock-(kubernetes|object-store)/it conformance::'
-}
-
-# The suite on quorums, the lock libraries of others, and the messages of the compiler.
-other_packages() {
+# with_other_libraries PROGRAM: its variants, and the lock libraries of others.
+with_other_libraries() {
     scripts/interop
-    variants fencelock,lock-macros --without=alerts::
+    variants "$1"
 }
 
 # The alert rules, on the series that the example `service` exports.
@@ -136,56 +119,46 @@ alerts() {
     scripts/test --gate --only=fencelock --test full alerts::
 }
 
-# The README's first program and the counter, on the newest Redis.
-manual() { scripts/test --gate --only=tools --test full -- --test-threads 1 manual::; }
+# manual PROGRAM: the README's first program and the counter, on the newest Redis.
+manual() { scripts/test --gate --only="$1" --test full -- --test-threads 1; }
 
 # A new project with the newest driver of MongoDB, and with Redis over TLS.
-two_crypto_providers() { scripts/test --mongodb --only=tools --test full -- connects_to_mongodb; }
+two_crypto_providers() { scripts/test --mongodb --only=tools --test full mongodb; }
 
 # Conformance cases in a process each, as cargo-nextest runs them.
 processes() {
     cargo nextest --version 2>/dev/null || skip 'cargo-nextest is not installed'
-    cargo nextest run --locked --status-level fail --test-threads 8 --package lock-memory --all-features \
-        --test it --filterset 'test(/conformance/)'
+    cargo nextest run --locked --status-level fail --test-threads 8 --package conformance memory::
 }
 
 # The simulations in virtual time, at full size and optimized.
 simulations() {
-    CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record} -- \
-        capacity:: clocks:: families:: harsh:: property:: simulation::
-    scripts/test --gate --long --only=fencelock --test it -- once::{repeat,simulation,windows,years}
+    CARGO_PROFILE_DEV_OPT_LEVEL=1 scripts/test --long --test it --package=lock-{core,record}
+    scripts/test --gate --long --only=fencelock/it once::
 }
 
 # The parsers on damaged input, which follows from the seed.
-mutations() {
-    scripts/test --gate --long --tests \
-        --only=fencelock,lock-cli,lock-etcd,lock-mysql,lock-postgres,lock-record,lock-redis-core -- damaged_
-}
+mutations() { scripts/test --gate --long --tests --exclude={lock-core,conformance} damaged_; }
 
 # The same for the stores that the gate only lints.
-other_mutations() {
-    with_all_clients --long --tests --only=lock-kubernetes,lock-mongodb,lock-object-store -- damaged_
-}
+other_mutations() { all_clients lock-kubernetes,lock-mongodb,lock-object-store --long --tests damaged_; }
 
-at_full_size() { scripts/test --gate --long --test it --only=fencelock,lock-redis,lock-postgres,lock-etcd,lock-files -- "$@"; }
+at_full_size() { scripts/test --gate --long --only='conformance,lock-etcd/it,redis-tests/*_it' --without=memory:: -- "$@"; }
 
-# Minutes of random faults, on the store that the seed chooses.
+# Minutes of random faults, on the store that the seed chooses. `conformance` is etcd's module.
 soaks() {
-    local stores=(lock-{redis,fred,postgres,etcd,files})
-    scripts/test --gate --long --test it --only="${stores[choice % 5]}" -- \
-        give_no_overlap_and_leave_nothing_behind proxied::soak twelve_processes
+    local stores=(redis_rs fred postgres files conformance)
+    at_full_size "${stores[choice % 5]}::scale::" --skip=many_locks
 }
 
 # Ten thousand locks. Beside other tests, they would delay the renewal thread that all tests of a
 # process share, and saturate a shared server.
-many_locks() { at_full_size many_locks_are_held_at_once; }
+many_locks() { at_full_size --test-threads=1 scale::many_locks suite::scale::; }
 
-# The other tests that `--long` changes.
+# The other tests on servers, at full size.
 long() {
-    at_full_size do_not_overlap the_shortest_ttls a_hundred_waiters dead_waiters_delay while_its_holder_computes \
-        answers_of_the_model locks_outlast outlasts_refused_logins suite::scale proxied::network election:: \
-        pollers:: --skip=twelve_processes
-    scripts/test --gate --long --only=lock-postgres --test gate stalls::
+    scripts/test --gate --long --only='conformance,fencelock,lock-etcd,lock-postgres,redis-tests/*_it,redis-tests/*_network' \
+        --without={::scale,once,memory}::
 }
 
 # in_a_copy NAME: goes to a copy of the sources, which has this folder for its build.
@@ -219,8 +192,7 @@ lowest_dependencies() {
 }
 
 test_clients() {
-    selecting of_protocol scripts/test --gate --test it \
-        --package=lock-{redis,fred,postgres,mysql,mongodb,etcd,kubernetes,object-store}
+    local stores=(--package={conformance,redis-tests,lock-{postgres,mysql,mongodb,etcd,kubernetes,object-store}})
+    FENCELOCK_CASES=protocol scripts/test --gate --tests "${stores[@]}" \
+        redis_rs:: fred:: postgres:: conformance:: late_copies:: security::
 }
-
-of_protocol() { matching -e "$(protocol_cases)" -e suite::security::; }

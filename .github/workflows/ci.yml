@@ -36,3 +36,4 @@ jobs:
       - run: cargo build --locked --package lock-cli
       - run: cargo run --locked --example quickstart
       - run: cargo test --locked --package lock-memory --package lock-record
+      - run: "cargo test --locked --package conformance memory::"

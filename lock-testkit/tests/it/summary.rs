@@ -127,7 +127,6 @@ fn ci_allows_only_the_listed_skips() {
     for (skip, is_allowed) in [
         ("SKIPPED: one, because it needs systemd-analyze", true),
         ("SKIPPED: one, because it rains", false),
-        ("LEFT OUT: 1 tests of a/it, because redis is missing", false),
     ] {
         let log = format!("{skip}\ntest result: ok. 2 passed; 0 failed; 0 ignored\n");
         let (lines, is_ok) = summary(&log, false);
