@@ -54,7 +54,7 @@ pub use driver::{
     ApplicationClient, ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber,
 };
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};
-pub use lock_core::backend::kit::{CredentialsSource, Resolver};
+pub use lock_core::backend::kit::{Boxed, CredentialsSource, Resolver, boxed};
 pub use locks::backend::Backend;
 pub use reply::Reply;
 pub use topology::Deployment;

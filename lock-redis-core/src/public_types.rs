@@ -330,7 +330,14 @@ macro_rules! public_types {
             ///
             /// The request changes nothing on the server.
             pub async fn may_evict(&self) -> Result<Option<bool>, ::lock_core::BackendError> {
-                self.0.may_evict().await
+                self.may_evict_boxed().await
+            }
+
+            /// Keeps the code for requests out of the caller's crate.
+            fn may_evict_boxed(
+                &self,
+            ) -> $crate::Boxed<'_, Result<Option<bool>, ::lock_core::BackendError>> {
+                $crate::boxed(self.0.may_evict())
             }
         }
 
@@ -485,7 +492,14 @@ macro_rules! public_types {
             ///
             /// Dropping the future leaves nothing behind.
             pub async fn connect(self) -> Result<$Backend, ::lock_core::BackendError> {
-                self.0.connect().await.map($Backend)
+                self.connect_boxed().await
+            }
+
+            /// Keeps the code for connecting out of the caller's crate.
+            fn connect_boxed(
+                self,
+            ) -> $crate::Boxed<'static, Result<$Backend, ::lock_core::BackendError>> {
+                $crate::boxed(async { self.0.connect().await.map($Backend) })
             }
 
             /// Returns a backend that connects on first use, so that an application can start
@@ -558,7 +572,7 @@ macro_rules! public_types {
                 &self,
                 key: &::lock_core::LockKey,
             ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
-                self.0.details(key).await
+                $crate::boxed(self.0.details(key)).await
             }
 
             fn capabilities(&self) -> ::lock_core::Capabilities {
@@ -587,14 +601,14 @@ macro_rules! public_types {
                 &self,
                 key: &::lock_core::LockKey,
             ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
-                self.0.force_release(key).await
+                $crate::boxed(self.0.force_release(key)).await
             }
 
             async fn force_release_unless_data(
                 &self,
                 key: &::lock_core::LockKey,
             ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
-                self.0.force_release_unless_data(key).await
+                $crate::boxed(self.0.force_release_unless_data(key)).await
             }
 
             async fn force_release_if(
@@ -602,21 +616,21 @@ macro_rules! public_types {
                 key: &::lock_core::LockKey,
                 condition: &::lock_core::backend::force::ForceCondition,
             ) -> Result<::lock_core::backend::force::ForceOutcome, ::lock_core::BackendError> {
-                self.0.force_release_if(key, condition).await
+                $crate::boxed(self.0.force_release_if(key, condition)).await
             }
 
             async fn details(
                 &self,
                 key: &::lock_core::LockKey,
             ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
-                self.0.details(key).await
+                $crate::boxed(self.0.details(key)).await
             }
 
             async fn diagnose(
                 &self,
                 key: &::lock_core::LockKey,
             ) -> Vec<::lock_core::backend::force::Finding> {
-                self.0.diagnose(key).await
+                $crate::boxed(self.0.diagnose(key)).await
             }
 
             async fn list(
@@ -627,7 +641,7 @@ macro_rules! public_types {
                 Vec<(::lock_core::LockKey, ::lock_core::Holder)>,
                 ::lock_core::BackendError,
             > {
-                self.0.list(prefix, at_most).await
+                $crate::boxed(self.0.list(prefix, at_most)).await
             }
 
             async fn list_jobs(
@@ -635,7 +649,7 @@ macro_rules! public_types {
                 prefix: &str,
                 at_most: usize,
             ) -> Result<Vec<::lock_core::LockKey>, ::lock_core::BackendError> {
-                self.0.list_jobs(prefix, at_most).await
+                $crate::boxed(self.0.list_jobs(prefix, at_most)).await
             }
         }
     };

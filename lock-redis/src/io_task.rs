@@ -10,7 +10,7 @@ use std::sync::Mutex;
 
 use futures_util::future::{AbortHandle, BoxFuture, FutureExt as _, abortable};
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use tokio::runtime::{Handle, Id};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender, WeakUnboundedSender};
 
@@ -53,7 +53,7 @@ fn task_of(runtime: &Handle) -> UnboundedSender<Io> {
     let (task, added) = mpsc::unbounded_channel();
     tasks.push((runtime.id(), task.downgrade()));
     drop(tasks);
-    runtime.spawn(run(added));
+    runtime.spawn(boxed(run(added)));
     task
 }
 

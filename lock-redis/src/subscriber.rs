@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
+use lock_core::backend::kit::boxed;
 use lock_redis_core::{ChannelKind, Event, Failure, FailureKind, Subscriber};
 use redis::aio::{MultiplexedConnection, PubSubSink};
 use redis::{AsyncConnectionConfig, ErrorKind, PushInfo, PushKind, RedisResult, Value};
@@ -111,9 +112,9 @@ impl RedisSubscriber {
     /// Waits for the server's response, which may be a rejection.
     async fn answer<T>(
         &self,
-        request: impl Future<Output = RedisResult<T>>,
+        request: impl Future<Output = RedisResult<T>> + Send,
     ) -> Result<Result<(), Failure>, Failure> {
-        match tokio::time::timeout(self.response_timeout, request).await {
+        match tokio::time::timeout(self.response_timeout, boxed(request)).await {
             Ok(Ok(_)) => Ok(Ok(())),
             Ok(Err(error)) => match failure(&error) {
                 refusal if refusal.is_answer() => Ok(Err(refusal)),
@@ -162,7 +163,7 @@ impl Subscriber for RedisSubscriber {
                 let sent = channels
                     .iter()
                     .map(|channel| self.send(connection, command, channel));
-                join_all(sent).await.into_iter().collect()
+                join_all(sent.map(boxed)).await.into_iter().collect()
             }
         }
     }
@@ -177,7 +178,7 @@ impl Subscriber for RedisSubscriber {
                 let sent = channels
                     .iter()
                     .map(|channel| self.send(connection, "UNSUBSCRIBE", channel));
-                join_all(sent).await.into_iter().collect()
+                join_all(sent.map(boxed)).await.into_iter().collect()
             }
             Pushing::Multiplexed(connection, ChannelKind::Sharded, unsubscribing) => {
                 let confirmed = unsubscribe_sharded(connection.clone(), unsubscribing, channels);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::backend::kit::within;
+use lock_core::backend::kit::{boxed, within};
 use lock_core::{
     AcquireRequest, BackendError, BackendErrorKind, ForceRelease, LockBackend, LockError, LockKey,
     Locks, LossReason, Moment, Owner, Released, RenewalPolicy,
@@ -120,7 +120,7 @@ async fn try_note(store: &dyn LockBackend, key: &LockKey) -> Result<(), BackendE
 async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &LockKey) -> Finding {
     let can_renew = backend.capabilities().any_ttl;
     let locks = Locks::from_arc(backend).with_prefix(key.prefix());
-    let tried = Box::pin(try_lock(&locks, can_renew)).await;
+    let tried = boxed(try_lock(&locks, can_renew)).await;
     // Finishes the requests to the slow members of a quorum. Any entry left expires.
     let _ = locks.shutdown().await;
     let (text, advice) = match tried {

@@ -24,6 +24,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
+use lock_core::backend::kit::{Boxed, boxed};
 use lock_core::{BackendError, BackendErrorKind, Locks};
 
 use kind::{Member, Settings, Target};
@@ -205,14 +206,21 @@ impl Connector {
     /// # Ok(()) }
     /// ```
     pub async fn connect(self) -> Result<Store, BackendError> {
-        let targets = self.targets()?;
-        if let [target] = targets.as_slice() {
-            return Store::new(vec![target.connect().await?]);
-        }
-        // This rejects invalid URLs and lists before anything is sent.
-        let members = open_lazily(&targets)?;
-        Store::new(members.clone())?;
-        Store::new(connect_majority(&targets, members).await?)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<Store, BackendError>> {
+        boxed(async move {
+            let targets = self.targets()?;
+            if let [target] = targets.as_slice() {
+                return Store::new(vec![target.connect().await?]);
+            }
+            // This rejects invalid URLs and lists before anything is sent.
+            let members = open_lazily(&targets)?;
+            Store::new(members.clone())?;
+            Store::new(connect_majority(&targets, members).await?)
+        })
     }
 
     /// Returns a store that connects on first use, so that an application can start before its

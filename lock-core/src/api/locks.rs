@@ -18,6 +18,7 @@ use crate::engine::lease::{Context, Lease};
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
 };
+use crate::runtime::boxed::boxed;
 use crate::runtime::timer;
 use crate::types::error::LockError;
 use crate::types::label::process_label;
@@ -299,7 +300,7 @@ impl Locks {
         match (result, ticket.without_line_end()) {
             // Only the ticket's own lock has its owner, so trying both keys takes no other lock.
             (Err(lost), Some(trimmed)) if lost.is_lost() => {
-                let result = Box::pin(self.take_over(&trimmed)).await;
+                let result = boxed(self.take_over(&trimmed)).await;
                 result.map_err(|error| if error.is_lost() { lost } else { error })
             }
             (result, _) => result,

@@ -15,6 +15,7 @@ use tokio::runtime::Handle;
 use crate::backend::{MAX_SILENCE, Place, USUAL_SILENCE, Wakeup};
 use crate::engine::client::{Budget, StoreClient};
 use crate::engine::shutdown::{Call, InFlight};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::runtime::task::AbortOnDrop;
 use crate::types::key::LockKey;
@@ -164,9 +165,9 @@ impl Drop for PlaceGuard {
         let op_timeout = self.op_timeout;
         let call = self.store.owned_call();
         let pending = self.store.pending_releases.add(&self.key);
-        self.runtime.spawn(async move {
+        self.runtime.spawn(boxed(async move {
             call.get().leave(&key, &place, Budget::of(op_timeout)).await;
             drop((pending, call));
-        });
+        }));
     }
 }

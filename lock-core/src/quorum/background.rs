@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
+use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::Caller;
 use crate::runtime::timer;
 
@@ -24,7 +25,7 @@ pub(super) struct Background(watch::Sender<()>);
 impl Background {
     /// Runs `task` for at most [`TASK_LIMIT`].
     pub(super) fn run(&self, task: impl Future<Output = ()> + Send + 'static) {
-        self.run_or_else(task, || {});
+        self.run_or_else(boxed(task), || {});
     }
 
     /// Like [`run`](Self::run), and calls `on_timeout` if the task does not end in time.

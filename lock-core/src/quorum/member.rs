@@ -13,6 +13,7 @@ use super::shortenings::Shortenings;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, Renew, RenewRequest,
 };
+use crate::runtime::boxed::boxed;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
@@ -162,7 +163,7 @@ impl Member {
         let checked = match (checked, requests.first()) {
             (Ok(()), Some(first)) if self.capabilities.role && role.is_none() => {
                 // Boxed, because it is rare.
-                return Box::pin(self.renew_and_check_role(requests, first.key)).await;
+                return boxed(self.renew_and_check_role(requests, first.key)).await;
             }
             (Ok(()), Some(first)) => self.check_role(first.key).await,
             (checked, _) => checked,
@@ -228,7 +229,7 @@ impl Member {
             if !pause.is_zero() {
                 timer::sleep(pause).await;
             }
-            let release = Box::pin(self.send(self.backend.release(&key, &owner)));
+            let release = boxed(self.send(self.backend.release(&key, &owner)));
             if let Some(Ok(_)) = timer::timeout(RELEASE_LIMIT, release).await {
                 return;
             }
@@ -291,7 +292,7 @@ impl Member {
         let checked = match self.independence.known() {
             Some(known) => known,
             // Boxed, because it is rare.
-            None => match Box::pin(self.send(self.backend.role(key))).await {
+            None => match boxed(self.send(self.backend.role(key))).await {
                 Ok(role) => self.independence.record(self.health.name(), role),
                 // The caller's request was not sent, so its outcome is known.
                 Err(error) if error.may_have_been_applied() => {

@@ -36,6 +36,7 @@ use async_trait::async_trait;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Wakeups,
 };
+use crate::runtime::boxed::boxed;
 use crate::types::error::{BackendError, BackendErrorKind, LockError};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
@@ -176,7 +177,7 @@ impl Quorum {
         let mut round = Round::new(self, request);
         // Boxed, so that the future of a lock without contention stays small.
         if let Some(gate) = self.gate_for(request)
-            && let Some(busy) = Box::pin(self.ask_gate(gate, &mut round, request)).await?
+            && let Some(busy) = boxed(self.ask_gate(gate, &mut round, request)).await?
         {
             return Ok(busy);
         }

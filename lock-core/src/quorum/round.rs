@@ -15,6 +15,7 @@ use super::member::Waiter;
 use super::owners::ActiveOwner;
 use super::requests::Requests;
 use crate::backend::{AcquireRequest, Attempt, Busy, Grant};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
@@ -111,7 +112,7 @@ impl<'a> Round<'a> {
                 self.votes.gather().await;
                 let holder = self.holder().map_or(holder, |(_, narrower)| narrower);
                 // Rare futures are boxed, so that the future of a lock that is free stays small.
-                Box::pin(self.give_back()).await;
+                boxed(self.give_back()).await;
                 return Ok(busy_at(member, holder, self.request));
             }
             if self.votes.next().await.is_some() {
@@ -119,14 +120,14 @@ impl<'a> Round<'a> {
             }
             let errors = self.votes.errors();
             if members.are_too_many(errors.len()) {
-                let may_be_applied = Box::pin(self.give_back()).await;
+                let may_be_applied = boxed(self.give_back()).await;
                 return Err(members.failure(&errors, may_be_applied));
             }
             // The vote is split. Slow members may still decide it, or competing attempts may
             // release their entries.
             let may_retry = start.elapsed() < self.retry_limit();
             if !may_retry && self.votes.time_for_slow_members().is_zero() {
-                return Box::pin(self.give_way()).await;
+                return boxed(self.give_way()).await;
             }
             if self.votes.next_within(pause).await.is_none() && may_retry {
                 self.ask_missing();

@@ -1,5 +1,6 @@
 //! Time, threads and tasks. These modules know nothing of locks.
 
+pub(crate) mod boxed;
 pub(crate) mod call_context;
 pub(crate) mod clock;
 pub(crate) mod duration;

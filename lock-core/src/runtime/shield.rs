@@ -8,11 +8,13 @@ use std::task::{Context, Poll};
 
 use tokio::runtime::Handle;
 
+use crate::runtime::boxed::{Boxed, boxed};
+
 /// Runs one call to the store in the caller's own future, without spawning a task. If it is dropped
 /// after the first poll and before the call is done, the rest of the call is spawned on the
 /// runtime, and its output is dropped.
 pub(crate) struct Shield<'a, T: Send + 'static> {
-    call: Option<Pin<Box<dyn Future<Output = T> + Send>>>,
+    call: Option<Boxed<'static, T>>,
     started: bool,
     runtime: &'a Handle,
 }
@@ -20,7 +22,7 @@ pub(crate) struct Shield<'a, T: Send + 'static> {
 impl<'a, T: Send + 'static> Shield<'a, T> {
     pub(crate) fn new(runtime: &'a Handle, call: impl Future<Output = T> + Send + 'static) -> Self {
         Self {
-            call: Some(Box::pin(call)),
+            call: Some(boxed(call)),
             started: false,
             runtime,
         }
@@ -36,7 +38,7 @@ impl<T: Send + 'static> Future for Shield<'_, T> {
         let Some(mut call) = self.call.take() else {
             return Poll::Pending;
         };
-        let polled = call.as_mut().poll(context);
+        let polled = Pin::new(&mut call).poll(context);
         if polled.is_pending() {
             self.call = Some(call);
         }
@@ -49,7 +51,7 @@ impl<T: Send + 'static> Drop for Shield<'_, T> {
         if let Some(call) = self.call.take()
             && self.started
         {
-            self.runtime.spawn(call);
+            self.runtime.spawn(boxed(async move { drop(call.await) }));
         }
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::runtime::boxed::boxed;
 use crate::runtime::mutex::{lock, unpoisoned};
 use crate::runtime::threads::{RENEWALS, caught};
 
@@ -81,6 +82,13 @@ impl Spawner {
     }
 
     pub(crate) fn spawn(self: &Arc<Self>, job: impl Job) {
+        self.runtime.spawn(boxed(self.task(job)));
+    }
+
+    /// Like [`spawn`](Self::spawn), with one allocation less. Each type of job then needs its own
+    /// copy of tokio's task harness. This is never inlined, so that other crates reuse that copy.
+    #[inline(never)]
+    pub(crate) fn spawn_unboxed(self: &Arc<Self>, job: impl Job) {
         self.runtime.spawn(self.task(job));
     }
 
@@ -104,10 +112,10 @@ impl Spawner {
             return;
         };
         let (delay, user) = (EndDelay::new(self), thread.clone());
-        thread.runtime.spawn(async move {
+        thread.runtime.spawn(boxed(async move {
             job.run(Some(delay)).await;
             drop(user);
-        });
+        }));
         // Elsewhere the runtime has ended before, and nothing can wait.
         if self.is_here() && !std::mem::replace(&mut self.delays().is_awaited, true) {
             self.delay_end();

@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 
 use futures_util::stream::BoxStream;
+use lock_core::backend::kit::boxed;
 
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
@@ -18,16 +19,16 @@ pub(crate) type Connected<C> = (<C as Client>::Connection, Endpoint<<C as Client
 pub(crate) async fn connect<C: Client>(
     endpoint: &Endpoint<C::Settings>,
 ) -> Result<Connected<C>, Failure> {
-    let open = |server: Endpoint<_>| async move { C::connect(&server).await };
-    open_verified::<C, _, _>(endpoint, open).await
+    let open = |server: Endpoint<_>| boxed(async move { C::connect(&server).await });
+    boxed(open_verified::<C, _, _>(endpoint, open)).await
 }
 
 pub(crate) async fn subscriber<C: Client>(
     endpoint: &Endpoint<C::Settings>,
     channels: ChannelKind,
 ) -> Result<Subscription<C>, Failure> {
-    let open = |server: Endpoint<_>| async move { C::subscriber(&server, channels).await };
-    let (subscription, _) = open_verified::<C, _, _>(endpoint, open).await?;
+    let open = |server: Endpoint<_>| boxed(async move { C::subscriber(&server, channels).await });
+    let (subscription, _) = boxed(open_verified::<C, _, _>(endpoint, open)).await?;
     Ok(subscription)
 }
 

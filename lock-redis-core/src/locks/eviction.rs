@@ -3,6 +3,7 @@
 //! ElastiCache Serverless rejects scripts without a key, so its policy is unknown.
 
 use lock_core::backend::force::{Finding, Verdict};
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::driver::Client;
@@ -57,7 +58,7 @@ impl<C: Client> Backend<C> {
         if self.is_native() {
             return Ok(Eviction::Unknown);
         }
-        match self.try_run(&scripts::EVICTION, &[], &[]).await? {
+        match boxed(self.try_run(&scripts::EVICTION, &[], &[])).await? {
             Ok(Reply::List(parts)) => Eviction::parse(&parts),
             Ok(_) => Err(unexpected_reply()),
             Err(failure) => {

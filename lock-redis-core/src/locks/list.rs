@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use futures_util::future::join_all;
 use lock_core::Holder;
-use lock_core::backend::kit::JobKeys;
+use lock_core::backend::kit::{JobKeys, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use crate::driver::Client;
@@ -55,7 +55,7 @@ impl<C: Client> Backend<C> {
         let keys: Vec<_> = keys.into_iter().take(at_most).collect();
         let mut locks = Vec::new();
         for some in keys.chunks(CONCURRENT_READS) {
-            for lock in join_all(some.iter().map(|key| self.find(key, prefix))).await {
+            for lock in join_all(some.iter().map(|key| boxed(self.find(key, prefix)))).await {
                 locks.extend(lock?);
             }
         }
@@ -101,7 +101,7 @@ impl<C: Client> Backend<C> {
             "TYPE",
             kind,
         ];
-        let reply = self.send_plain(&[step]).await?.pop();
+        let reply = boxed(self.send_plain(&[step])).await?.pop();
         let reply = reply.ok_or_else(unexpected_reply)?;
         parse_step(&reply.map_err(|failure| self.request_failed(&failure))?)
     }
@@ -120,7 +120,7 @@ impl<C: Client> Backend<C> {
         let values = if reads.is_empty() {
             Vec::new()
         } else {
-            self.send_plain(&reads).await?
+            boxed(self.send_plain(&reads)).await?
         };
         // An error means that the user may not read this key, or that it has moved.
         let is_lock = move |value: &Result<Reply, _>| match value {

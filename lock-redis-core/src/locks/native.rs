@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::{BoxFuture, Shared};
 use lock_core::Holder;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, Moment, Owner, Ownership,
     RenewRequest,
@@ -196,8 +196,8 @@ impl<C: Client> Native<C> {
         if let Some(probe) = slot.as_ref().filter(is_alive) {
             return probe.clone();
         }
-        let task = Handle::current().spawn(tokio::time::timeout(timeout, async move {
-            match deployment.try_subscribing(&channel).await {
+        let task = Handle::current().spawn(boxed(tokio::time::timeout(timeout, async move {
+            match boxed(deployment.try_subscribing(&channel)).await {
                 Ok(()) => Some(Ok(())),
                 Err(failure) if deployment.is_cluster() && failure.is_unknown_command() => {
                     Some(Ok(()))
@@ -207,7 +207,7 @@ impl<C: Client> Native<C> {
                 }
                 Err(_) => None,
             }
-        }));
+        })));
         let outcome = async move { task.await.ok()?.ok()? };
         let probe = SubscribeProbe {
             since: Moment::now(),

@@ -1,5 +1,6 @@
 //! Querying a server's role and identity, for quorums.
 
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, LockKey, Role};
 
 use crate::driver::Client;
@@ -13,7 +14,7 @@ impl<C: Client> Backend<C> {
     pub async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
         // The channel's name is never used as a key, and the user's permissions cover it.
         let (unused_key, _) = self.wake(key)?;
-        let reply = match self.try_run(&scripts::ROLE, &[&unused_key], &[]).await? {
+        let reply = match boxed(self.try_run(&scripts::ROLE, &[&unused_key], &[])).await? {
             Ok(reply) => reply,
             Err(failure) if failure.is_missing_command() => Reply::Nil,
             Err(failure) => return Err(self.request_failed(&failure)),

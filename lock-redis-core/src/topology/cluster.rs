@@ -13,7 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard, Weak};
 use std::time::Duration;
 
 use lock_core::backend::Moment;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 
 use self::node::{Node, PendingNode, Wait};
 use super::resent::stop_repeated_release;
@@ -112,7 +112,7 @@ impl<C: Client> Cluster<C> {
             let open = node.open(Wait::Request).await;
             let open = open.map_err(|error| not_sent(&error))?;
             let result = if asking {
-                let replies = send_asking(&node, &open, &[command]).await;
+                let replies = boxed(send_asking(&node, &open, &[command])).await;
                 replies.and_then(|mut replies| replies.pop().unwrap_or_else(|| Err(no_owner(slot))))
             } else {
                 node.connection.send_script(&open, command).await
@@ -185,7 +185,9 @@ impl<C: Client> Cluster<C> {
         if dispatch == Dispatch::Sequential {
             // Limit the delay for the known replies to the time that they took to arrive.
             let timeout = began.elapsed().max(MIN_REPEAT_TIMEOUT);
-            let _ = tokio::time::timeout(timeout, self.repeat_early_commands(slot, &mut all)).await;
+            let _ =
+                tokio::time::timeout(timeout, boxed(self.repeat_early_commands(slot, &mut all)))
+                    .await;
         }
         let replies = all.into_iter().map(|sent| sent.reply);
         Ok(replies
@@ -230,7 +232,7 @@ impl<C: Client> Cluster<C> {
         let open = node.open(Wait::Request).await;
         let open = open.map_err(|error| not_sent(&error))?;
         let result = if asking {
-            send_asking(&node, &open, commands).await
+            boxed(send_asking(&node, &open, commands)).await
         } else {
             let commands: Vec<_> = commands.iter().map(|command| command.to_vec()).collect();
             node.connection.send_all(&open, &commands).await
@@ -278,7 +280,7 @@ impl<C: Client> Cluster<C> {
         if discovering.is_ok()
             && refreshed.is_none_or(|refreshed| refreshed.elapsed() > MIN_REFRESH_INTERVAL)
         {
-            self.discover_for_request(known().is_some()).await;
+            boxed(self.discover_for_request(known().is_some())).await;
         }
         known().map(|(owner, _)| owner).ok_or_else(|| {
             if discovering.is_err() {

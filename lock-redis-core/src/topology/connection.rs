@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Connect, Logins, Open, Reconnecting};
+use lock_core::backend::kit::{Connect, Logins, Open, Reconnecting, boxed};
 use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 
@@ -152,7 +152,7 @@ impl<C: Client> ManagedConnection<C> {
             && !open.is_asked_for_id.swap(true, Ordering::Relaxed)
         {
             let open = Arc::clone(&open);
-            runtime.spawn(async move {
+            runtime.spawn(boxed(async move {
                 // Without the version, Dragonfly would change to RESP2.
                 let hello = open.connection.send(&["HELLO", "3"]).await;
                 let has_id = hello.as_ref().is_ok_and(has_connection_id);
@@ -160,7 +160,7 @@ impl<C: Client> ManagedConnection<C> {
                 if hello.is_err_and(|failure| !failure.is_answer()) {
                     open.is_asked_for_id.store(false, Ordering::Relaxed);
                 }
-            });
+            }));
         }
         open.has_id.load(Ordering::Relaxed)
     }
@@ -203,7 +203,7 @@ impl<C: Client> ManagedConnection<C> {
         let open = match endangered_lock(command) {
             Some(key) if open.begin_request(&Moment::now()) => {
                 // Boxed, because it is rare.
-                tested = Box::pin(self.tested(open, key)).await?;
+                tested = boxed(self.tested(open, key)).await?;
                 &tested
             }
             _ => open,
@@ -221,7 +221,7 @@ impl<C: Client> ManagedConnection<C> {
             && may_be_repeated(&[command], lost, after_pause)
         {
             // Boxed, because it is rare.
-            let repeated = Box::pin(self.repeat(&[command.to_vec()], lost)).await;
+            let repeated = boxed(self.repeat(&[command.to_vec()], lost)).await;
             result = repeated.and_then(|mut replies| replies.pop().unwrap_or(result));
         }
         if let Ok(reply) = &result
@@ -267,7 +267,7 @@ impl<C: Client> ManagedConnection<C> {
         if let Some(lost) = lost
             && may_be_repeated(commands, lost, after_pause)
         {
-            return Box::pin(self.repeat(commands, lost)).await;
+            return boxed(self.repeat(commands, lost)).await;
         }
         result
     }

@@ -16,7 +16,7 @@ use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, warn};
+use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, boxed, warn};
 use lock_core::backend::{BackendError, BackendErrorKind, Owner};
 
 use super::connection::not_sent;
@@ -271,9 +271,9 @@ impl<C: Client> Probe<C> {
     /// Applies the probe timeout, because no operation timeout covers the requests of a probe.
     async fn in_time(
         &self,
-        request: impl Future<Output = Result<Reply, Failure>>,
+        request: impl Future<Output = Result<Reply, Failure>> + Send,
     ) -> Result<Reply, Failure> {
-        let reply = tokio::time::timeout(self.routes.own.probe_timeout, request).await;
+        let reply = tokio::time::timeout(self.routes.own.probe_timeout, boxed(request)).await;
         reply.unwrap_or_else(|_| Err(Failure::new(FailureKind::Timeout, "no reply")))
     }
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::PerRuntime;
+use lock_core::backend::kit::{PerRuntime, boxed};
 
 use crate::connect::dial::Subscription;
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
@@ -266,7 +266,7 @@ impl<C: Client> Deployment<C> {
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         match &*self.link()? {
             Link::Server(server) => server.open().await.map(drop),
-            Link::Cluster(cluster) => cluster.connect(&self.name).await,
+            Link::Cluster(cluster) => boxed(cluster.connect(&self.name)).await,
         }
     }
 
@@ -283,12 +283,12 @@ impl<C: Client> Deployment<C> {
                 let open = open_for_request(server).await?;
                 let reply = server.send_script(&open, command).await;
                 if reply.as_ref().is_err_and(Failure::is_unknown_command) {
-                    Box::pin(refuse_sentinel(server, &open)).await?;
+                    boxed(refuse_sentinel(server, &open)).await?;
                 }
                 Ok(reply)
             }
             // Boxed, so that the future for a single server stays small.
-            Link::Cluster(cluster) => Ok(Box::pin(cluster.send_script(slot(key), command)).await),
+            Link::Cluster(cluster) => Ok(boxed(cluster.send_script(slot(key), command)).await),
         }
     }
 
@@ -305,9 +305,7 @@ impl<C: Client> Deployment<C> {
                 let open = open_for_request(server).await?;
                 server.send_all(&open, commands).await
             }
-            Link::Cluster(cluster) => {
-                Box::pin(cluster.send_all(slot(key), commands, dispatch)).await
-            }
+            Link::Cluster(cluster) => boxed(cluster.send_all(slot(key), commands, dispatch)).await,
         };
         match replies {
             Ok(replies) => {
@@ -332,7 +330,7 @@ impl<C: Client> Deployment<C> {
     pub(crate) async fn node_of(&self, channel: &str) -> Result<Option<Address>, BackendError> {
         match &*self.link()? {
             Link::Server(_) => Ok(None),
-            Link::Cluster(cluster) => match cluster.owner(slot(channel)).await {
+            Link::Cluster(cluster) => match boxed(cluster.owner(slot(channel))).await {
                 Ok(node) => Ok(Some(node)),
                 Err(failure) => Err(self.request_failed(&failure.about(&[channel]))),
             },
@@ -356,12 +354,12 @@ impl<C: Client> Deployment<C> {
         node: Option<&Address>,
     ) -> Result<Subscription<C>, BackendError> {
         match &self.topology {
-            Topology::Server(server) => server.subscriber(ChannelKind::Plain).await,
+            Topology::Server(server) => boxed(server.subscriber(ChannelKind::Plain)).await,
             Topology::Cluster(info) => {
                 let template = &info.template;
                 let node = template.at(node.unwrap_or(&template.address).clone());
                 let node = Server::<C>::Endpoint(Box::new(node));
-                node.subscriber(ChannelKind::Sharded).await
+                boxed(node.subscriber(ChannelKind::Sharded)).await
             }
         }
     }

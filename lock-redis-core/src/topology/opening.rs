@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use lock_core::backend::BackendError;
+use lock_core::backend::kit::boxed;
 
 use crate::driver::Client;
 use crate::errors::{no_connection_within, no_tls_connection_within};
@@ -26,7 +27,7 @@ pub(super) async fn open_for_request<C: Client>(
     }
     let wait = endpoint.request_wait();
     // Boxed, so that the future of a request stays small.
-    let opened = Box::pin(tokio::time::timeout(wait, opening)).await;
+    let opened = boxed(tokio::time::timeout(wait, opening)).await;
     opened.unwrap_or_else(|_| {
         Err(if endpoint.tls {
             no_tls_connection_within(server, wait)

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::__plaintext_password as plaintext_password;
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, Moment};
 
 use crate::connect::dial::{Connected, connect};
@@ -61,7 +62,7 @@ impl<C: Client> Sentinels<C> {
     pub(super) async fn ask_each(&self) -> Vec<(String, Result<Option<String>, BackendError>)> {
         let question = self.watcher.question();
         let asked = question.sentinels.iter().map(|sentinel| async {
-            let primary = question.ask(sentinel, &mut None).await;
+            let primary = boxed(question.ask(sentinel, &mut None)).await;
             let primary = primary.map_err(|failure| request_failed(&failure));
             (
                 sentinel.address.to_string(),
@@ -111,7 +112,7 @@ impl<C: Client> Sentinels<C> {
                 pause = pause.saturating_mul(2).min(LONGEST_PAUSE);
             }
         };
-        if let Ok(result) = tokio::time::timeout(timeout, attempts).await {
+        if let Ok(result) = tokio::time::timeout(timeout, boxed(attempts)).await {
             return result;
         }
         Err(last.unwrap_or_else(no_answer))
@@ -129,7 +130,7 @@ impl<C: Client> Sentinels<C> {
             tokio::select! {
                 biased;
                 () = switch.clone().happened() => {}
-                connected = self.attempt_at_one_of(&leaders, primary) => {
+                connected = boxed(self.attempt_at_one_of(&leaders, primary)) => {
                     return Ok((connected?, switch));
                 }
             }
@@ -143,7 +144,7 @@ impl<C: Client> Sentinels<C> {
         leaders: &[Address],
         primary: &Endpoint<C::Settings>,
     ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
-        let attempts = leaders.iter().map(|it| self.attempt_at(it, primary));
+        let attempts = leaders.iter().map(|it| boxed(self.attempt_at(it, primary)));
         let (mut only, mut last) = (None, Continue(no_answer()));
         for attempt in join_all(attempts).await {
             match attempt {
@@ -163,7 +164,7 @@ impl<C: Client> Sentinels<C> {
         primary: &Endpoint<C::Settings>,
     ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
         let timeout = primary.connect_timeout.mul_f64(0.5);
-        let connecting = self.connect_to(primary.at(address.clone()));
+        let connecting = boxed(self.connect_to(primary.at(address.clone())));
         match tokio::time::timeout(timeout, connecting).await {
             Ok(Ok(connected)) => Ok(connected),
             Ok(Err(failure)) if failure.is_lasting() => Err(Break(failure)),

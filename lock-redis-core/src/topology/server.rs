@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use futures_util::{StreamExt, TryFutureExt as _};
 use lock_core::backend::BackendError;
+use lock_core::backend::kit::boxed;
 
 use super::sentinel::{Sentinels, Switch};
 use crate::connect::dial::{Connected, Subscription, connect, subscriber};
@@ -42,7 +43,7 @@ impl<C: Client> Server<C> {
                 }
             }
         };
-        self.in_time(connecting).await
+        self.in_time(boxed(connecting)).await
     }
 
     /// Opens a connection for subscriptions within the connect timeout. Its event stream ends when
@@ -63,7 +64,7 @@ impl<C: Client> Server<C> {
                 }
             }
         };
-        self.in_time(connecting).await
+        self.in_time(boxed(connecting)).await
     }
 
     /// How to connect to the server. Behind Sentinel the address is not the server's.

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{PerRuntime, Quoted, lock};
+use lock_core::backend::kit::{PerRuntime, Quoted, boxed, lock};
 use lock_core::backend::{AcquireRequest, BackendError, Deadline, LockKey, Moment, Wakeup};
 
 pub(crate) use self::parking::Parking;
@@ -140,9 +140,7 @@ impl<C: Client> RedisWakeups<C> {
             .park_for
             .filter(|time| time.as_millis() > 0 && request.at_most == 1)?;
         let channels = self.channels(request.key, true).ok()?;
-        let registry = Box::pin(self.registries.current(&channels.all))
-            .await
-            .ok()?;
+        let registry = boxed(self.registries.current(&channels.all)).await.ok()?;
         let nonce = self.seed.hash_one(request.owner);
         let turn = Turn {
             number: number(waiter),
@@ -206,7 +204,7 @@ impl<C: Client> RedisWakeups<C> {
             Err(error) => return Err(error),
         };
         Ok(Box::new(Waiter {
-            registration: self.registries.subscribe(&channels, number).await?,
+            registration: boxed(self.registries.subscribe(&channels, number)).await?,
             registries: Arc::clone(&self.registries),
             resumes: None,
             _permit: permit,
@@ -270,7 +268,7 @@ impl<C: Client> Wakeup for Waiter<C> {
         let turn = subscription.data();
         if let Ok(current) = self.registries.current(&channels.all).await
             && !Arc::ptr_eq(&current, registry)
-            && let Ok(moved) = self.registries.subscribe(channels, turn.number).await
+            && let Ok(moved) = boxed(self.registries.subscribe(channels, turn.number)).await
         {
             self.registration = moved;
             return;

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use futures_util::FutureExt;
 use futures_util::future::try_join_all;
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{Subscribers, Subscription, lock};
+use lock_core::backend::kit::{Subscribers, Subscription, boxed, lock};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::subscriptions::{self, Subscribe};
@@ -250,7 +250,8 @@ impl<C: Client> Registration<C> {
     /// Returns when the subscriptions are active.
     pub(super) async fn confirm(&self) -> Result<(), BackendError> {
         let confirmed = self.channels.iter();
-        let confirmed = confirmed.map(|channel| subscriptions::confirm(&self.registry, channel));
+        let confirmed =
+            confirmed.map(|channel| boxed(subscriptions::confirm(&self.registry, channel)));
         try_join_all(confirmed).await?;
         if self.subscription.data().number.is_none() {
             // The caller attempts to acquire the lock next, so earlier wake-ups can be discarded.

@@ -15,7 +15,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::stream::BoxStream;
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{Backoff, current_runtime};
+use lock_core::backend::kit::{Backoff, boxed, current_runtime};
 use tokio::sync::mpsc::{self, UnboundedReceiver};
 use tokio::sync::oneshot;
 use tokio::time::{MissedTickBehavior, Sleep};
@@ -62,7 +62,7 @@ pub(super) async fn confirm<C: Client>(
     // Spawn outside the registry's lock: a runtime that is shutting down drops the task
     // immediately, and that takes the lock.
     if let Some(task) = new_task {
-        runtime.spawn(task.run());
+        runtime.spawn(boxed(task.run()));
     }
     let deployment = &registry.deployment;
     let timeout = deployment
@@ -175,7 +175,7 @@ impl<C: Client> Session<'_, C> {
         // Handle messages concurrently with requests, so that a request does not delay them.
         let next = tokio::select! {
             () = wake_waiters(&registry, events) => Err(Disconnected),
-            next = self.send_requests() => next,
+            next = boxed(self.send_requests()) => next,
         };
         if let Some(registry) = registry.upgrade() {
             drop(registry.take_active());

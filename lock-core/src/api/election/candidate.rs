@@ -13,6 +13,7 @@ use super::Election;
 use super::listing::Listing;
 use super::term::Term;
 use crate::api::guard::LockGuard;
+use crate::runtime::boxed::boxed;
 use crate::types::error::{LockError, LossReason};
 
 impl Election {
@@ -113,7 +114,7 @@ impl Candidate {
         });
         let campaign = Campaign(state.clone());
         let task = match Handle::try_current() {
-            Ok(runtime) => Some(runtime.spawn(campaign.run(election)).abort_handle()),
+            Ok(runtime) => Some(runtime.spawn(boxed(campaign.run(election))).abort_handle()),
             Err(_) => {
                 let key = election.lock.key().clone();
                 campaign.fail(&election, LockError::NoRuntime { key });
@@ -246,7 +247,7 @@ impl Candidate {
         let listing = take_listing(&self.state);
         let guard = take_guard(&self.state, Some(Ok(())));
         self.task.abort();
-        Box::pin(join(release(guard), listing.leave())).await;
+        boxed(join(release(guard), listing.leave())).await;
         self.state.borrow().end.clone().unwrap_or(Ok(()))
     }
 }

@@ -16,6 +16,7 @@ use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::backend::UNLIMITED;
 use crate::policy::RetryPolicy;
+use crate::runtime::boxed::boxed;
 use crate::runtime::mutex::lock;
 use crate::runtime::shield::Shield;
 use crate::runtime::task::AbortOnDrop;
@@ -110,7 +111,8 @@ impl Listing {
     pub(super) fn start(election: &Election) -> Self {
         let guard = Arc::default();
         let runtime = Handle::try_current().ok().filter(|_| election.is_listed);
-        let task = runtime.map(|it| it.spawn(stay_listed(election.clone(), Arc::clone(&guard))));
+        let task =
+            runtime.map(|it| it.spawn(boxed(stay_listed(election.clone(), Arc::clone(&guard)))));
         Self {
             _task: task.map(AbortOnDrop),
             guard,

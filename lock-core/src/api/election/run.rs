@@ -7,6 +7,7 @@ use futures_util::future::join;
 use super::Election;
 use super::listing::Listing;
 use super::term::Term;
+use crate::runtime::boxed::boxed;
 use crate::types::error::{LockError, LossReason};
 
 impl Election {
@@ -67,7 +68,7 @@ impl Election {
             match ended {
                 Ok(output) if is_final => {
                     // If this fails, it is retried in the background.
-                    let _ = Box::pin(join(guard.release(), listing.leave())).await;
+                    let _ = boxed(join(guard.release(), listing.leave())).await;
                     return Ok(output);
                 }
                 _ => {

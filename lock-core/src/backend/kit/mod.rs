@@ -74,5 +74,6 @@ pub use {
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
+    crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},
 };

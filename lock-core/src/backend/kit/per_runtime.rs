@@ -9,6 +9,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::oneshot;
 
 use super::lock;
+use crate::runtime::boxed::boxed;
 use crate::types::error::BackendError;
 
 /// The runtime of the caller.
@@ -131,10 +132,10 @@ impl Runtime {
         runtimes.push(Arc::downgrade(&runtime));
         drop(runtimes);
         let watch = Watch(Arc::clone(&runtime.state));
-        handle.spawn(async move {
+        handle.spawn(boxed(async move {
             let _watch = watch;
             let _ = ended.await;
-        });
+        }));
         runtime
     }
 

@@ -49,6 +49,7 @@ use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient};
 use crate::engine::lease::{QueueHead, Schedule};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::policy::{MIN_DELAY, Timeouts};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::scale;
 use crate::runtime::shield::Shield;
@@ -141,12 +142,12 @@ impl ClaimTask {
             timeouts: acquirer.resolved.timeouts(),
         };
         let (sender, mut waiter) = watch::channel(());
-        acquirer.schedule.runtime().spawn(async move {
+        acquirer.schedule.runtime().spawn(boxed(async move {
             task.claim(&mut waiter).await;
             while task.next_message(&mut waiter).await {
                 task.claim(&mut waiter).await;
             }
-        });
+        }));
         Some(sender)
     }
 

@@ -22,6 +22,7 @@ use tokio::task::coop::consume_budget;
 use crate::engine::lease::{Context, Entered, NewLease, QueueHead, Schedule};
 use crate::engine::queue::{AttemptFailure, HandoffRequirements};
 use crate::policy::{GuardPolicy, LockOptions, ResolvedOptions, RetryCounter};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::telemetry::cause::Keys;
 use crate::telemetry::loss_log::LossLog;
@@ -206,7 +207,7 @@ impl<'a> Acquirer<'a> {
         };
         let _waiting = WaitingCaller::new();
         // Box the retry loop, so that the future stays small for the uncontended case.
-        Box::pin(self.retry_until_granted(start, next)).await
+        boxed(self.retry_until_granted(start, next)).await
     }
 
     /// The retry loop. Each iteration takes one step: it sleeps after a failed attempt, or waits
@@ -225,7 +226,7 @@ impl<'a> Acquirer<'a> {
                 NextStep::Wait(failed) => {
                     was_busy |= matches!(failed.failure, AttemptFailure::Busy { .. });
                     // Boxed, because most waiters get a hand-off and never wait for the store.
-                    Box::pin(retries.wait_for_retry(*failed)).await?
+                    boxed(retries.wait_for_retry(*failed)).await?
                 }
                 NextStep::Attempt(entered) => {
                     let mut head = match entered {
@@ -259,7 +260,7 @@ impl<'a> Acquirer<'a> {
                         }
                         continue;
                     }
-                    Box::pin(self.yield_to_claim(&mut head, start)).await?;
+                    boxed(self.yield_to_claim(&mut head, start)).await?;
                     head
                 }
             };
@@ -307,7 +308,7 @@ impl<'a> Acquirer<'a> {
         if lease.has_usual_validity(&now) {
             return Ok(Handoff::Accepted(new_lease));
         }
-        let is_renewed = Box::pin(lease.renew_after_handoff()).await.is_ok();
+        let is_renewed = boxed(lease.renew_after_handoff()).await.is_ok();
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
             return Ok(Handoff::Accepted(new_lease));
         }

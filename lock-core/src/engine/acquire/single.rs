@@ -10,6 +10,7 @@ use super::{Acquirer, Handoff};
 use crate::engine::lease::{Entered, NewLease, QueueHead};
 use crate::engine::queue::{AttemptFailure, EnterError};
 use crate::policy::LocalHandoff;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
@@ -48,7 +49,7 @@ impl Acquirer<'_> {
         // Box the futures of the rare cases, so that the future stays small for the uncontended
         // case.
         if releases.is_pending(self.key) {
-            Box::pin(releases.answered(self.key, timeout)).await;
+            boxed(releases.answered(self.key, timeout)).await;
             now = Moment::now();
         }
         let entered = if self.is_shared() {
@@ -63,7 +64,7 @@ impl Acquirer<'_> {
             Err(EnterError::Busy(failure)) => Err(failure),
             Err(EnterError::Releasing) => {
                 let left = timeout.saturating_sub(start.until(&now));
-                Box::pin(self.enter_after_release(now, left)).await
+                boxed(self.enter_after_release(now, left)).await
             }
         }
     }

@@ -23,6 +23,7 @@ use crate::engine::client::{Budget, Outcome, RequestPermit, StoreClient};
 use crate::engine::lease::QueueHead;
 use crate::engine::subscription::{StoreSession, Subscription};
 use crate::policy::MIN_DELAY;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::task::AbortOnDrop;
@@ -116,7 +117,7 @@ impl<'a> Sleeper<'a> {
         let key = self.acquirer.key.clone();
         let end_of_wait = self.end_of_wait;
         let names_key = self.acquirer.resolved.names_key();
-        let mut call = Box::pin(async move {
+        let mut call = boxed(async move {
             match store.subscribe(&key, place.as_ref(), budget).await {
                 Some(Outcome::Answered(wakeup)) => {
                     if has_failed {

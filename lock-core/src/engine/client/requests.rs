@@ -28,6 +28,7 @@ use super::{Outcome, RequestPermit, StoreClient};
 use crate::backend::force::LockDetails;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Place, Renew, RenewRequest, Wakeup};
 use crate::policy::Timeouts;
+use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::Caller;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
@@ -155,12 +156,12 @@ impl StoreClient {
             .iter()
             .map(|request| (request.key.clone(), request.owner.clone(), request.ttl));
         let owned: Vec<_> = owned.collect();
-        let there = AbortOnDrop(runtime.spawn(async move {
+        let there = AbortOnDrop(runtime.spawn(boxed(async move {
             let requests = owned.iter();
             let requests = requests
                 .map(|(key, owner, ttl)| RenewRequest::new(key, owner, *ttl, Renew::AtLeast));
             store.renew(requests.collect(), budget).await
-        }));
+        })));
         let pause = divide(timeout, 16);
         let here = pin!(async {
             loop {
@@ -220,7 +221,7 @@ impl StoreClient {
     ) -> ReadBudget {
         let mut permit = None;
         if !time_to_spare.is_zero() {
-            let wait = timer::timeout(time_to_spare, Box::pin(self.request_permit(timeouts)));
+            let wait = timer::timeout(time_to_spare, boxed(self.request_permit(timeouts)));
             permit = wait.await.flatten();
         }
         ReadBudget(Budget::of(timeout).for_lock(timeouts).with_permit(permit))

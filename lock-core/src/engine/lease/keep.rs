@@ -13,6 +13,7 @@ use super::release::{ReleasePlan, Successor};
 use super::update::Update;
 use crate::backend::Renew;
 use crate::engine::client::InFlightCall;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
 use crate::runtime::spawner::{EndDelay, Job};
@@ -130,11 +131,11 @@ impl KeepCall {
             Ok(Some(entry)) => {
                 let spawner = self.lease.schedule.spawner();
                 let kept = spawner.task(entry);
-                spawner.runtime().spawn(async move {
+                spawner.runtime().spawn(boxed(async move {
                     if let Err(error) = kept.await {
                         telemetry::not_kept(&error);
                     }
-                });
+                }));
             }
             Ok(None) => self.lease.release_in_background(),
             Err(error) => telemetry::not_kept(&error),
@@ -154,6 +155,6 @@ impl Job for KeepEntry {
     type Output = Result<(), LockError>;
 
     async fn run(&mut self, _delay: Option<EndDelay>) -> Self::Output {
-        self.call.get().end_entry_at(self.end, self.last_try).await
+        boxed(self.call.get().end_entry_at(self.end, self.last_try)).await
     }
 }

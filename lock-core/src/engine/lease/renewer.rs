@@ -13,7 +13,6 @@
 //! connection.
 
 use std::collections::BTreeMap;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -27,6 +26,7 @@ use super::{Lease, Schedule};
 use crate::backend::Ownership;
 use crate::engine::client::{Budget, Outcome, StoreClient};
 use crate::engine::schedule::{DueBatch, MAX_BATCH, Scheduled};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::threads;
@@ -129,7 +129,7 @@ impl Renewer {
             in_flight: Vec::new(),
         };
         // The current runtime is that of the schedule's task, which may be on the renewal thread.
-        Handle::current().spawn(renewer.run());
+        Handle::current().spawn(boxed(renewer.run()));
     }
 
     async fn run(mut self) {
@@ -138,7 +138,7 @@ impl Renewer {
             // A shutdown releases the leases, and must not wait for a renewal on an unresponsive
             // connection.
             if store
-                .unless_closed(pin!(self.send_queued()))
+                .unless_closed(boxed(self.send_queued()))
                 .await
                 .is_none()
             {

@@ -23,6 +23,7 @@ use super::{Lease, RETRY_PAUSE};
 use crate::backend::{Ownership, Renew};
 use crate::engine::client::{Budget, Outcome};
 use crate::policy::{MIN_TTL, check_ttl};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
@@ -49,12 +50,12 @@ impl Lease {
     /// Sets the remaining time of the entry to `target`, counted from now.
     pub(crate) async fn renew_for(self: &Arc<Self>, target: Duration) -> Result<(), LockError> {
         check_ttl("ttl", target)?;
-        self.update(|_| target).await
+        boxed(self.update(|_| target)).await
     }
 
     /// Adds `additional` to the remaining time of the entry.
     pub(crate) async fn extend(self: &Arc<Self>, additional: Duration) -> Result<(), LockError> {
-        self.update(|left| left.saturating_add(additional)).await
+        boxed(self.update(|left| left.saturating_add(additional))).await
     }
 
     /// Changes the remaining time of the entry. `target` maps the current remaining time to the new
@@ -107,8 +108,7 @@ impl Lease {
             return self.check_held().map(drop);
         }
         let end = now.after(self.options.ttl());
-        self.update_for_holder(permit, called, end, Renew::AtLeast)
-            .await
+        boxed(self.update_for_holder(permit, called, end, Renew::AtLeast)).await
     }
 
     /// Sends an update, and waits for the result until one operation timeout after `called`. The
@@ -139,7 +139,7 @@ impl Lease {
             for_holder: true,
             is_merged: self.store().capabilities.merged_renewals && shares_renewal_runtime,
         };
-        let call = async move {
+        let call = boxed(async move {
             let _permit = permit;
             let was_capped = lease.state().validity.is_capped();
             let response = lease.send_update(update).await;
@@ -147,7 +147,7 @@ impl Lease {
                 telemetry::renewals_end();
             }
             response
-        };
+        });
         let task = match &thread {
             Some(thread) => thread.runtime.spawn(call),
             None => self.context.schedule(&self.key)?.runtime().spawn(call),
@@ -169,7 +169,7 @@ impl Lease {
         }
         let lease = Arc::clone(self);
         let call = self.context.store.owned_call();
-        self.schedule.runtime().spawn(async move {
+        self.schedule.runtime().spawn(boxed(async move {
             let timeout = lease.renewal_timeout();
             if let Ok(_permit) = lease.begin_update(timeout).await {
                 let update = Update {
@@ -184,7 +184,7 @@ impl Lease {
                 drop(lease.send_update(update).await);
             }
             drop(call);
-        });
+        }));
     }
 
     /// Sends `update` until the store responds, an error is permanent, or the time is up.

@@ -22,6 +22,7 @@ use crate::backend::Ownership;
 use crate::engine::client::{Budget, InFlightCall, Outcome, StoreClient, needs_permit};
 use crate::engine::release::limiter::ReleaseLimiter;
 use crate::policy::{MAX_EXTENDED_TIMEOUT, Timeouts};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
@@ -180,7 +181,8 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             call: Some(self.store.owned_call()),
             error: None,
         };
-        self.releases.spawner().spawn(release);
+        // Dropping the guard of an uncontended lock takes this path.
+        self.releases.spawner().spawn_unboxed(release);
     }
 }
 
@@ -201,18 +203,18 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
         }
         let was_slow = needs_permit(self.took, self.timeouts);
         let mut last = match delay {
-            Some(_) => self.release_before_exit().await,
+            Some(_) => boxed(self.release_before_exit()).await,
             None => self.release().await,
         };
         drop((self.until_response.take(), delay));
         self.is_repeated = true;
         if self.may_appear_later {
-            self.watch_for_entry(last, was_slow).await;
+            boxed(self.watch_for_entry(last, was_slow)).await;
             return;
         }
         let mut pause = self.timeouts.usual;
         while !last.is_answered() && !pause.is_zero() {
-            self.pause(pause).await;
+            boxed(self.pause(pause)).await;
             last = self.release().await;
             pause = self.next_pause(pause);
         }
@@ -224,7 +226,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     }
 }
 
-impl<T> BackgroundRelease<T> {
+impl<T: Send + Sync> BackgroundRelease<T> {
     /// Keeps releasing the owner of an attempt that got no response, in case its entry appears
     /// late. `last` is the result of the first release.
     async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
@@ -237,7 +239,7 @@ impl<T> BackgroundRelease<T> {
         // First phase: retry until the store responds to a release that was sent after a delay. A
         // shutdown waits for this phase.
         loop {
-            self.pause(pause).await;
+            boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
             // A store that recovers from a stall may process the release before the stalled
@@ -267,7 +269,7 @@ impl<T> BackgroundRelease<T> {
                 pause = pause.saturating_mul(2);
             }
         };
-        store.unless_closed(pin!(watch)).await;
+        store.unless_closed(boxed(watch)).await;
     }
 
     /// Doubles the delay, but only up to 30 s. A long outage then causes few requests, and the lock
@@ -328,7 +330,7 @@ impl<T> BackgroundRelease<T> {
             // its attempt has dropped out of `AbandonedAttempts`, which bounds the number of these
             // tasks in a long outage.
             let limit = self.timeouts.extended.saturating_mul(5);
-            match timer::timeout(limit, pin!(self.store.request_permit(self.timeouts))).await {
+            match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,
                 None => return ReleaseOutcome::NotApplied,
             }

@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use super::{Schedule, Scheduled};
 use crate::engine::client::StoreClient;
+use crate::runtime::boxed::boxed;
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry::catch_panic;
@@ -53,14 +54,14 @@ impl<T: Scheduled> Schedule<T> {
         drop(entries);
         let schedule = Arc::clone(self);
         let store = Some(Arc::clone(store));
-        self.runtime().spawn(
+        self.runtime().spawn(boxed(
             RuntimeWatcher {
                 schedule,
                 idle,
                 store,
             }
             .run(),
-        );
+        ));
     }
 }
 

@@ -13,6 +13,7 @@ use tokio::runtime::RuntimeFlavor;
 use tokio::task::JoinHandle;
 
 use super::{Entries, IDLE_INTERVAL, RunningTask, Schedule, Scheduled};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{self, Moment};
 use crate::runtime::threads::{RENEWALS, ThreadUser};
 use crate::runtime::timer;
@@ -30,16 +31,17 @@ impl<T: Scheduled> Schedule<T> {
         let task = self.new_task(&mut entries, thread.clone());
         drop(entries);
         let Some(thread) = thread else {
-            self.runtime().spawn(task.run());
+            self.runtime().spawn(boxed(task.run()));
             return;
         };
         // Spawn the task from here, and not from the standby, because the application may block its
         // runtime before the standby first runs.
-        let task = thread.runtime.spawn(task.run());
+        let task = thread.runtime.spawn(boxed(task.run()));
         // Only a current-thread runtime can pause its clock, so other runtimes need no standby.
         if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let schedule = Arc::clone(self);
-            self.runtime().spawn(StandBy { schedule, task }.run());
+            self.runtime()
+                .spawn(boxed(StandBy { schedule, task }.run()));
         }
     }
 

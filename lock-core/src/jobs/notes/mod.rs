@@ -18,6 +18,7 @@ use crate::api::lock::DistributedLock;
 use crate::engine::client::Budget;
 use crate::jobs::calendar::period::Period;
 use crate::policy::ResolvedOptions;
+use crate::runtime::boxed::boxed;
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
 use crate::types::holder::{DisputedNotes, Holder};
@@ -278,7 +279,7 @@ impl DistributedLock {
                 .find(|(answer, _)| is_noted(answer))
             {
                 None => break answers,
-                Some((_, key)) if Box::pin(self.release_taken_back(key)).await? => {}
+                Some((_, key)) if boxed(self.release_taken_back(key)).await? => {}
                 Some(_) => return Ok(Found::Noted),
             }
         };

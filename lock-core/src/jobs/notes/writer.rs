@@ -14,6 +14,7 @@ use crate::engine::client::{Budget, Outcome, Refusal};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
 use crate::telemetry::cause::Keys;
@@ -82,12 +83,12 @@ impl NoteWriter {
         let count = usize::from(self.state != JobState::Failed);
         store.unrecorded_jobs.fetch_add(count, SeqCst);
         let schedule = self.note.context.schedule(&self.job)?;
-        schedule.runtime().spawn(async move {
-            let steps = Box::pin(writer.repeat_steps(Moment::now().after(MAX_TTL)));
+        schedule.runtime().spawn(boxed(async move {
+            let steps = boxed(writer.repeat_steps(Moment::now().after(MAX_TTL)));
             if let Some(Ok(())) = store.unless_closed(steps).await {
                 store.unrecorded_jobs.fetch_sub(count, SeqCst);
             }
-        });
+        }));
         Ok(())
     }
 

@@ -9,6 +9,7 @@ use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::starts::StartEntry;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
@@ -99,7 +100,7 @@ impl OncePer {
             }
             StartEntry::write(&self.lock, period, limit, last_try).await
         };
-        let entry = guard.run(Box::pin(count)).await??;
+        let entry = guard.run(boxed(count)).await??;
         guard.check().map(|()| Some(entry))
     }
 }

@@ -12,6 +12,7 @@ use super::calendar::start_window::StartTimes;
 use super::run::guard::PeriodGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::GuardPolicy;
+use crate::runtime::boxed::boxed;
 use crate::types::error::LockError;
 
 /// A job that succeeds once per calendar period, across all machines. Created by
@@ -200,7 +201,7 @@ impl OncePer {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
-        Box::pin(self.take(true)).await
+        boxed(self.take(true)).await
     }
 
     /// Like [`acquire`](Self::acquire), but makes a single attempt to acquire the lock.
@@ -228,7 +229,7 @@ impl OncePer {
     /// # Ok(()) }
     /// ```
     pub async fn try_acquire(&self) -> Result<Option<PeriodGuard>, LockError> {
-        Box::pin(self.take(false)).await
+        boxed(self.take(false)).await
     }
 
     /// Runs `body` under the lock, or returns `None` if the period is done. If the body returns
@@ -368,6 +369,6 @@ where
         return Ok(None);
     };
     let result = guard.run_body(body(&guard)).await;
-    Box::pin(guard.finish(!matches!(result, Ok(Ok(_))))).await?;
+    boxed(guard.finish(!matches!(result, Ok(Ok(_))))).await?;
     result.map(Some)
 }

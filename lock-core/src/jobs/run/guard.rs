@@ -21,6 +21,7 @@ use crate::jobs::history::recorder::Recorder;
 use crate::jobs::notes::starts::StartEntry;
 use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{FAILED, Found, JobState};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
@@ -310,7 +311,9 @@ impl Succeeded {
         let schedule = guard.lock.context.schedule(&key)?;
         let (success, mut recorder) = guard.into_success()?;
         // Spawn a task, because after a `select!` the caller may neither poll nor drop this future.
-        let task = schedule.runtime().spawn(schedule.spawner().task(success));
+        let task = schedule
+            .runtime()
+            .spawn(boxed(schedule.spawner().task(success)));
         recorder.end(JobOutcome::Done);
         task.await.unwrap_or_else(|_| {
             let error = BackendError::unknown("the task that records the success has ended");

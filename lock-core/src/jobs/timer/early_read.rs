@@ -11,6 +11,7 @@ use tokio::runtime::Handle;
 
 use crate::engine::client::LONGEST_REFUSAL;
 use crate::jobs::once::OncePer;
+use crate::runtime::boxed::boxed;
 use crate::runtime::threads::caught;
 use crate::types::error::{BackendError, LockError};
 
@@ -26,8 +27,8 @@ impl EarlyRead {
     pub(super) fn start(&self, job: &OncePer) {
         let job = job.clone();
         let has_succeeded = Arc::clone(&self.has_succeeded);
-        Handle::current().spawn(async move {
-            let read = Box::pin(job.lock.inspect(true, Duration::ZERO));
+        Handle::current().spawn(boxed(async move {
+            let read = boxed(job.lock.inspect(true, Duration::ZERO));
             let panicked = |_| {
                 let error = BackendError::permanent("the backend panicked");
                 Err(LockError::from_backend(job.lock.key(), error))
@@ -37,7 +38,7 @@ impl EarlyRead {
                 Err(LockError::Closed { .. }) => {}
                 Err(error) => job.log().cannot_read(&error),
             }
-        });
+        }));
     }
 
     /// Whether the first start may retry the permanent `error` after `pause`.

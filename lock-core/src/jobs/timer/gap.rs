@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::event::JobEvent;
 use crate::jobs::once::OncePer;
+use crate::runtime::boxed::boxed;
 
 /// Logs the gap before `period`, if there is one. The caller has just begun its run, so the history
 /// still has the result of the previous one.
@@ -16,13 +17,13 @@ use crate::jobs::once::OncePer;
 pub(super) fn log_gap(job: &OncePer, period: &Period) {
     let job = job.clone();
     let period = period.clone();
-    Handle::current().spawn(async move {
-        if let Some(last) = Box::pin(job.lock.last_result()).await
+    Handle::current().spawn(boxed(async move {
+        if let Some(last) = boxed(job.lock.last_result()).await
             && let count @ 1.. = periods_between(&last, &period)
         {
             job.log().missed(&period.to_string(), count, &last.period);
         }
-    });
+    }));
 }
 
 fn periods_between(last: &JobEvent, period: &Period) -> usize {

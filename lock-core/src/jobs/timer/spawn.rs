@@ -13,6 +13,7 @@ use crate::api::spawn::SendBody;
 use crate::engine::shutdown::InFlight;
 use crate::jobs::once::OncePer;
 use crate::jobs::run::guard::PeriodGuard;
+use crate::runtime::boxed::boxed;
 use crate::types::error::LockError;
 
 /// The handle of a background job. Created by [`OncePer::spawn`], and cheap to clone. As in tokio,
@@ -122,7 +123,7 @@ impl OncePer {
         let handle = JobHandle(Arc::clone(&task.1));
         match Repeater::new(self, true) {
             // `Repeater::new` has verified that there is a runtime.
-            Ok(Some(mut repeater)) => drop(Handle::current().spawn(async move {
+            Ok(Some(mut repeater)) => drop(Handle::current().spawn(boxed(async move {
                 let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
                 loop {
                     let mut run = match repeater.next_run(stop.as_mut()).await {
@@ -140,7 +141,7 @@ impl OncePer {
                     let result = run.poll_body(body, stop.as_mut()).await;
                     repeater.finish(run, result, stop.as_mut()).await;
                 }
-            })),
+            }))),
             ended => task.end(ended.err()),
         }
         handle

@@ -14,6 +14,7 @@ use crate::jobs::notes::{Found, JobState, USED_UP};
 use crate::jobs::once::OncePer;
 use crate::jobs::run::meter::Meter;
 use crate::jobs::run::success::Success;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
@@ -112,6 +113,6 @@ async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
     let task = lease
         .spawner()
         .runtime()
-        .spawn(lease.spawner().task(success));
+        .spawn(boxed(lease.spawner().task(success)));
     task.await.ok()?.ok()
 }

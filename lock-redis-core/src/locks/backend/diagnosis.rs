@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner, UNLIMITED,
 };
@@ -46,14 +47,14 @@ impl<C: Client> Backend<C> {
             is_unordered: Arc::default(),
             ..self.clone()
         };
-        findings.push(Box::pin(unchecked.diagnose_rights(key)).await);
+        findings.push(boxed(unchecked.diagnose_rights(key)).await);
         let servers = self.servers().await.unwrap_or_else(|_| vec![self.clone()]);
-        let mut evictions = join_all(servers.iter().map(Self::diagnose_eviction)).await;
+        let mut evictions = join_all(servers.iter().map(Self::diagnose_eviction).map(boxed)).await;
         evictions.sort_by_key(|finding| finding.verdict != Verdict::Passed);
         findings.extend(evictions.pop());
         if !self.is_native() {
             findings.extend(
-                join_all(servers.iter().map(Self::diagnose_server))
+                join_all(servers.iter().map(Self::diagnose_server).map(boxed))
                     .await
                     .concat(),
             );

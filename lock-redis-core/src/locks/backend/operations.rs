@@ -2,8 +2,8 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::future::BoxFuture;
 use lock_core::Holder;
+use lock_core::backend::kit::{Boxed, boxed};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, LockKey, Owner, Ownership,
 };
@@ -32,12 +32,11 @@ impl<C: Client> Backend<C> {
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
         // An attempt can take several requests, which must all use the same route.
         if let Some(lent) = self.without_route()
-            && let Probed::NotWritable(error) =
-                Box::pin(lent.probe(&self.fence(request.key)?)).await?
+            && let Probed::NotWritable(error) = boxed(lent.probe(&self.fence(request.key)?)).await?
         {
             return Err(error);
         }
-        if self.can_take_plainly(&request) && Box::pin(self.take_plainly(&request)).await? {
+        if self.can_take_plainly(&request) && boxed(self.take_plainly(&request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }
         let pending = self.begin_request();
@@ -51,7 +50,7 @@ impl<C: Client> Backend<C> {
                 _ => return Err(unexpected_reply()),
             }
         }
-        Box::pin(self.try_acquire_alone(&request, is_unsettled)).await
+        boxed(self.try_acquire_alone(&request, is_unsettled)).await
     }
 
     /// Sends an attempt outside a batch. `is_unsettled` means that its batch may have created an
@@ -70,7 +69,7 @@ impl<C: Client> Backend<C> {
                 publish,
                 subscribes: self.wakeups.is_some(),
             };
-            return Box::pin(native.try_acquire(request, &check)).await;
+            return boxed(native.try_acquire(request, &check)).await;
         }
         let (owner, ttl) = (request.owner.expose(), milliseconds(request.ttl));
         let keep = self.counter_ttl(request.ttl);
@@ -157,17 +156,17 @@ impl<C: Client> Backend<C> {
         let (channel, publish) = self.wake(key)?;
         if let Some(native) = &self.native {
             let wake = (channel.as_str(), publish);
-            return Box::pin(native.release(key.as_str(), owner, wake)).await;
+            return boxed(native.release(key.as_str(), owner, wake)).await;
         }
         let args = [owner.expose(), &channel, publish];
-        Box::pin(self.release_and_wake(key, &args)).await
+        boxed(self.release_and_wake(key, &args)).await
     }
 
     /// See [`LockBackend::inspect`](lock_core::LockBackend::inspect).
     pub async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         let fence = self.fence(key)?;
         if let Some(native) = &self.native {
-            return Box::pin(native.inspect(key.as_str())).await;
+            return boxed(native.inspect(key.as_str())).await;
         }
         let keys = [key.as_str(), &fence];
         let reply = self.run(&scripts::INSPECT, &keys, &[]).await?;
@@ -187,8 +186,8 @@ impl<C: Client> Backend<C> {
         &'a self,
         mut request: AcquireRequest<'a>,
         parking: Parking,
-    ) -> BoxFuture<'a, Result<Attempt, BackendError>> {
-        Box::pin(async move {
+    ) -> Boxed<'a, Result<Attempt, BackendError>> {
+        boxed(async move {
             if let Some(fencing) = parking.grant(request.tokens).await {
                 return self.granted(&request, fencing).await;
             }
@@ -205,7 +204,7 @@ impl<C: Client> Backend<C> {
         fencing: FencingRange,
     ) -> Result<Attempt, BackendError> {
         if let Some(replicas) = &self.replicas {
-            Box::pin(self.wait_for_replicas(replicas, request)).await?;
+            boxed(self.wait_for_replicas(replicas, request)).await?;
         }
         Ok(Attempt::Granted(Grant::new(Some(fencing))))
     }

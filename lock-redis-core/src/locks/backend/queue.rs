@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use async_trait::async_trait;
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{
     AcquireRequest, BackendError, Busy, LockKey, Ownership, Place, Wakeup, Wakeups,
 };
@@ -73,8 +74,9 @@ impl<C: Client> Drop for UnansweredWaiter<C> {
     fn drop(&mut self) {
         if let Some(member) = self.member.take() {
             let (backend, key) = (self.backend.clone(), self.key.clone());
-            self.runtime
-                .spawn(async move { backend.leave_queue(&key, &member).await });
+            self.runtime.spawn(boxed(async move {
+                drop(backend.leave_queue(&key, &member).await)
+            }));
         }
     }
 }
@@ -166,7 +168,9 @@ impl<C: Client> Backend<C> {
                 wakeups: Some(wakeups),
                 ..backend
             };
-            runtime.spawn(async move { backend.leave_queue(&key, &waiter).await });
+            runtime.spawn(boxed(async move {
+                drop(backend.leave_queue(&key, &waiter).await)
+            }));
         });
     }
 
@@ -226,7 +230,7 @@ impl<C: Client> Backend<C> {
             && let Some((others, [_, ..])) = keys.split_at_checked(needed)
         {
             let is_resent = refusal.may_be_resent();
-            let sent = Box::pin(self.try_run(script, others, args)).await;
+            let sent = boxed(self.try_run(script, others, args)).await;
             reply = after_refusal(is_resent, sent)?;
         }
         reply.map_err(|failure| self.request_failed(&failure))
@@ -273,6 +277,6 @@ impl<C: Client> Wakeups for Backend<C> {
         let Some(waiter) = QueuedWaiter::parse(place) else {
             return Ok(());
         };
-        self.leave_queue(key, &waiter.member).await
+        boxed(self.leave_queue(key, &waiter.member)).await
     }
 }

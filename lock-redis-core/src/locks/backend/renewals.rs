@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::backend::kit::await_renewals;
+use lock_core::backend::kit::{await_renewals, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
 
 use super::Backend;
@@ -41,7 +41,9 @@ impl<C: Client> Backend<C> {
     ) -> Vec<Result<Ownership, BackendError>> {
         let batches = self.batches(renewals);
         let answers = vec![Answer::new(); renewals.len()];
-        let requests = batches.iter().map(|it| self.renew_batch(it, &answers));
+        let requests = batches
+            .iter()
+            .map(|it| boxed(self.renew_batch(it, &answers)));
         let has_answer = || answers.iter().any(|answer| answer.get().is_some());
         await_renewals(renewals, join_all(requests), has_answer).await;
         let silence =
@@ -141,7 +143,7 @@ impl<C: Client> Backend<C> {
                 },
             );
         });
-        join_all(asked).await;
+        join_all(asked.map(boxed)).await;
     }
 
     /// Sends one request for all of `batch`, and extends their fencing counters if `with_counters`

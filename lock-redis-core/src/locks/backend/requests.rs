@@ -3,6 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::future::join_all;
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{AcquireRequest, BackendError};
 
 use super::{Backend, Carrier, Transport};
@@ -26,7 +27,7 @@ impl<C: Client> Backend<C> {
         keys: &[&str],
         args: &[&str],
     ) -> Result<Reply, BackendError> {
-        let reply = self.try_run(script, keys, args).await?;
+        let reply = boxed(self.try_run(script, keys, args)).await?;
         reply.map_err(|failure| self.request_failed(&failure))
     }
 
@@ -63,7 +64,7 @@ impl<C: Client> Backend<C> {
         if let (Some(lent), Some(beside)) = (self.without_route(), keys.last()) {
             // If the server accepts no writes, the application's connection can still inspect and
             // release a lock.
-            Box::pin(lent.probe(beside)).await?;
+            boxed(lent.probe(beside)).await?;
         }
         match self.carrier() {
             Carrier::Own(deployment) => {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, BackendErrorKind, Moment};
 use tokio::runtime::Handle;
 
@@ -25,7 +26,7 @@ impl<C: Client> Cluster<C> {
         let (template, start) = (&self.info.template, Moment::now());
         let credentials = template.credentials_timeout();
         let limit = template.connect_timeout.saturating_add(credentials);
-        let discovered = tokio::time::timeout(limit, self.discover(Wait::Connect)).await;
+        let discovered = tokio::time::timeout(limit, boxed(self.discover(Wait::Connect))).await;
         discovered.unwrap_or_else(|_| Err(no_connection_within(name, limit)))?;
         let owners = self.slots().owners();
         let connecting = owners.iter().map(|address| {
@@ -44,7 +45,7 @@ impl<C: Client> Cluster<C> {
     pub(in crate::topology) async fn owners(
         &self,
     ) -> Result<Vec<Endpoint<C::Settings>>, BackendError> {
-        self.discover(Wait::Connect).await?;
+        boxed(self.discover(Wait::Connect)).await?;
         let owners = self.slots().owners();
         Ok(owners.iter().map(|owner| self.endpoint(owner)).collect())
     }
@@ -60,7 +61,7 @@ impl<C: Client> Cluster<C> {
             all.extend(self.info.seeds.iter().cloned());
             all.sort();
             all.dedup();
-            self.read_slots(&all, wait, &is_answered).await
+            boxed(self.read_slots(&all, wait, &is_answered)).await
         };
         match tokio::time::timeout(self.node_patience(), &mut from_connected).await {
             Ok(Ok(())) => Ok(()),
@@ -81,7 +82,7 @@ impl<C: Client> Cluster<C> {
         } else {
             Duration::MAX
         };
-        match tokio::time::timeout(limit, self.discover(Wait::Request)).await {
+        match tokio::time::timeout(limit, boxed(self.discover(Wait::Request))).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => self.state().discovery_failure = Some(not_sent(&error)),
             Err(_) => self.refresh_in_background(),
@@ -97,7 +98,9 @@ impl<C: Client> Cluster<C> {
 
     fn refresh_in_background(&self) {
         if let (Some(cluster), Ok(runtime)) = (self.this.upgrade(), Handle::try_current()) {
-            runtime.spawn(async move { cluster.refresh(&AtomicBool::new(false)).await });
+            runtime.spawn(boxed(async move {
+                drop(cluster.refresh(&AtomicBool::new(false)).await)
+            }));
         }
     }
 
@@ -110,8 +113,7 @@ impl<C: Client> Cluster<C> {
             let connected = nodes.filter(|node| node.connected.load(Ordering::Relaxed));
             connected.map(|node| node.address.clone()).collect()
         };
-        self.read_slots(&connected, Wait::Request, is_answered)
-            .await
+        boxed(self.read_slots(&connected, Wait::Request, is_answered)).await
     }
 
     /// How long a request waits for one node before it tries the others.
@@ -148,7 +150,7 @@ impl<C: Client> Cluster<C> {
     ) -> Result<(), BackendError> {
         let asked = nodes
             .iter()
-            .map(|address| self.read_slots_from(address, wait, is_answered));
+            .map(|address| boxed(self.read_slots_from(address, wait, is_answered)));
         let mut answers: FuturesUnordered<_> = asked.collect();
         let mut errors = Vec::new();
         while let Some(answer) = answers.next().await {

@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::SharedRuntime;
+use lock_core::backend::kit::boxed;
 use tokio::sync::watch;
 
 use super::question::{Question, no_answer};
@@ -109,11 +110,11 @@ impl<C: Client> Watcher<C> {
                 state.publish(Vec::new());
             });
         }
-        runtime.handle().clone().spawn(async move {
+        runtime.handle().clone().spawn(boxed(async move {
             state.poll_all().await;
             // The thread runs while it has a user.
             drop(runtime);
-        });
+        }));
         Ok(())
     }
 }
@@ -156,7 +157,7 @@ impl<C: Client> State<C> {
     /// The leaders stay unchanged while the votes are inconclusive.
     async fn poll_all(&self) {
         let sentinels = self.question.sentinels.iter().enumerate();
-        let loops = sentinels.map(|(index, sentinel)| self.poll(index, sentinel));
+        let loops = sentinels.map(|(index, sentinel)| boxed(self.poll(index, sentinel)));
         tokio::select! {
             () = self.leaders.closed() => {}
             _ = join_all(loops) => {}

@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Id};
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lock;
+use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::Caller;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
@@ -216,7 +217,7 @@ impl<G: Ord, R, A> OpenBatches<G, R, A> {
 impl<R, A> Batch<R, A> {
     async fn send<F>(self, send: impl FnOnce(Vec<R>) -> F)
     where
-        F: Future<Output = Vec<Result<A, BackendError>>>,
+        F: Future<Output = Vec<Result<A, BackendError>>> + Send,
     {
         let (mut requests, mut callers) = (self.requests, self.callers);
         // A cancelled caller may release the lock immediately, so its attempt must not follow.
@@ -228,7 +229,7 @@ impl<R, A> Batch<R, A> {
         if requests.is_empty() {
             return;
         }
-        let mut answers = pin!(self.sender.run(Box::pin(send(requests))));
+        let mut answers = pin!(self.sender.run(boxed(send(requests))));
         let answers = poll_fn(|context| match answers.as_mut().poll(context) {
             Poll::Pending => {
                 let mut all = callers.iter_mut();

@@ -16,6 +16,7 @@ pub use self::pending::PendingReply;
 use super::compat::with_congestion;
 use super::hedging::{Pace, hedge_while};
 use super::{Congestion, current_runtime, lock};
+use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::{CallContext, Caller};
 use crate::runtime::clock::Moment;
 use crate::runtime::threads::SharedRuntime;
@@ -184,7 +185,7 @@ impl<C: Connect> Reconnecting<C> {
         match self.current() {
             Some(open) => Ok(open),
             // Boxed, because it is rare.
-            None => Box::pin(self.opened()).await,
+            None => boxed(self.opened()).await,
         }
     }
 
@@ -278,7 +279,9 @@ impl<C: Connect> Reconnecting<C> {
         let old = state.open.take_if(|open| !self.0.connector.is_usable(open));
         drop((state, old));
         let (shared, pace) = (Arc::clone(&self.0), hedge_after.and(Some(pace)));
-        runtime.spawn(async move { sender.send_replace(Some(shared.open(pace).await)) });
+        runtime.spawn(boxed(async move {
+            sender.send_replace(Some(shared.open(pace).await));
+        }));
         Ok((opening, grace))
     }
 
@@ -319,7 +322,7 @@ impl<C: Connect> Shared<C> {
         let login = || async {
             let start = Moment::now();
             let connection =
-                with_congestion(self.congestion.clone(), self.connector.connect()).await;
+                with_congestion(self.congestion.clone(), boxed(self.connector.connect())).await;
             connection.map(|connection| (connection, start.elapsed()))
         };
         let is_needed = || self.healthy(&lock(&self.state)).is_none();
