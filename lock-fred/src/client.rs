@@ -10,7 +10,7 @@ use fred::types::config::{
     Config, ConnectionConfig, Options, PerformanceConfig, Server, ServerConfig, TcpConfig,
 };
 use futures_util::stream::BoxStream;
-use lock_core::backend::kit::{AbortOnDrop, LoginPauses, LoginTimeout};
+use lock_core::backend::kit::{AbortOnDrop, LoginPauses, LoginTimeout, boxed};
 use lock_redis_core::{
     Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
     DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure,
@@ -281,10 +281,10 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     }
     let (end, ended) = watch::channel(());
     // Ends with the driver, or with the runtime. Aborting it aborts the driver.
-    let driver_task = AbortOnDrop(Handle::current().spawn(async move {
+    let driver_task = AbortOnDrop(Handle::current().spawn(boxed(async move {
         drop(driver.await);
         drop(end);
-    }));
+    })));
     let client = client.with_options(&options(server.response_timeout));
     let connection = FredConnection::new(client, ended, driver_task);
     if server.protocol == Protocol::Resp3 {

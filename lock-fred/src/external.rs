@@ -11,7 +11,7 @@ use fred::interfaces::{ClientLike, EventInterface, ServerInterface};
 use fred::types::Resp3Frame;
 use fred::types::config::{Options, Server};
 use futures_util::future::BoxFuture;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use lock_redis_core::{
     Address, ApplicationClient, DEFAULT_PROBE_TIMEOUT, ExternalConnection, Failure, FailureKind,
     Reply,
@@ -155,7 +155,7 @@ impl Future for Sent {
 impl Drop for Sent {
     fn drop(&mut self) {
         if let (Some(sent), true) = (self.sent.take(), self.is_polled) {
-            self.runtime.spawn(sent);
+            self.runtime.spawn(boxed(async move { drop(sent.await) }));
         }
     }
 }
