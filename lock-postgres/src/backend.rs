@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use lock_core::backend::kit::{CredentialsSource, within};
+use lock_core::backend::kit::{Boxed, CredentialsSource, boxed, within};
 use lock_core::backend::{BackendError, SharedRuntime};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Client, Config, Socket};
@@ -357,9 +357,19 @@ impl PostgresBackend {
     ///
     /// The table may or may not have been created.
     pub async fn create_table(&self) -> Result<(), BackendError> {
-        within(table::CHANGE_TIMEOUT, self.store.database.create_table())
+        self.create_table_boxed().await
+    }
+
+    /// Keeps the code for requests out of the caller's crate.
+    fn create_table_boxed(&self) -> Boxed<'_, Result<(), BackendError>> {
+        boxed(async move {
+            within(
+                table::CHANGE_TIMEOUT,
+                boxed(self.store.database.create_table()),
+            )
             .await
             .map(drop)
+        })
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
@@ -378,7 +388,14 @@ impl PostgresBackend {
     ///
     /// The table may or may not have been changed. You may call it again.
     pub async fn migrate(&self) -> Result<(), BackendError> {
-        within(table::CHANGE_TIMEOUT, self.store.database.migrate()).await
+        self.migrate_boxed().await
+    }
+
+    /// Keeps the code for requests out of the caller's crate.
+    fn migrate_boxed(&self) -> Boxed<'_, Result<(), BackendError>> {
+        boxed(
+            async move { within(table::CHANGE_TIMEOUT, boxed(self.store.database.migrate())).await },
+        )
     }
 }
 

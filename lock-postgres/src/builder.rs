@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::CredentialsSource;
+use lock_core::backend::kit::{Boxed, CredentialsSource, boxed};
 
 use crate::backend::PostgresBackend;
 use crate::client::Connector;
@@ -132,9 +132,16 @@ impl PostgresBackendBuilder {
     ///
     /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<PostgresBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.store.database.connect().await?;
-        Ok(backend)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<PostgresBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.store.database.connect().await?;
+            Ok(backend)
+        })
     }
 
     /// Like [`connect`](Self::connect), but connects on first use.

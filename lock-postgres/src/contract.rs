@@ -7,7 +7,7 @@ use lock_core::Holder;
 use lock_core::backend::force::{
     Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails, Verdict,
 };
-use lock_core::backend::kit::{OPERATOR_TIMEOUT, within};
+use lock_core::backend::kit::{OPERATOR_TIMEOUT, boxed, within};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, LockBackend, LockKey,
     Owner, Ownership, Place, RenewRequest, Role, WaitKind, Wakeup, Wakeups,
@@ -137,7 +137,7 @@ impl Wakeups for Waiters {
 #[async_trait]
 impl ForceRelease for PostgresBackend {
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.force(key, self.wakes)).await
+        within(OPERATOR_TIMEOUT, boxed(self.store.force(key, self.wakes))).await
     }
 
     async fn force_release_if(
@@ -147,20 +147,20 @@ impl ForceRelease for PostgresBackend {
     ) -> Result<ForceOutcome, BackendError> {
         within(
             OPERATOR_TIMEOUT,
-            self.store.force_if(key, condition, self.wakes),
+            boxed(self.store.force_if(key, condition, self.wakes)),
         )
         .await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.details(key)).await
+        within(OPERATOR_TIMEOUT, boxed(self.store.details(key))).await
     }
 
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
-        let mut findings = self.store.database.diagnose().await;
+        let mut findings = boxed(self.store.database.diagnose()).await;
         if let Some(listener) = self.listener.as_ref().filter(|it| it.has_own_url())
             && !findings.iter().any(Finding::is_failure)
-            && let Err(error) = within(OPERATOR_TIMEOUT, listener.subscribe(key, None)).await
+            && let Err(error) = within(OPERATOR_TIMEOUT, boxed(listener.subscribe(key, None))).await
         {
             let advice = "name the database of the locks in the URL for wake-ups";
             findings.push(Finding::new("wakeups", Verdict::Warning, error, advice));
@@ -169,7 +169,7 @@ impl ForceRelease for PostgresBackend {
     }
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.end_blockers(key)).await
+        within(OPERATOR_TIMEOUT, boxed(self.store.end_blockers(key))).await
     }
 
     async fn list(
@@ -177,10 +177,14 @@ impl ForceRelease for PostgresBackend {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.list(prefix, at_most)).await
+        within(OPERATOR_TIMEOUT, boxed(self.store.list(prefix, at_most))).await
     }
 
     async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
-        within(OPERATOR_TIMEOUT, self.store.list_jobs(prefix, at_most)).await
+        within(
+            OPERATOR_TIMEOUT,
+            boxed(self.store.list_jobs(prefix, at_most)),
+        )
+        .await
     }
 }

@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{AbortOnDrop, Backoff, Subscribers, lock, warn};
+use lock_core::backend::kit::{AbortOnDrop, Backoff, Subscribers, boxed, lock, warn};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey, SharedRuntime, Wakeup};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -176,7 +176,7 @@ impl Waiters {
                 subscribers: self.subscribers.clone(),
                 demand_changed: Arc::clone(&self.demand_changed),
             };
-            *task = Some(AbortOnDrop(self.runtime.handle().spawn(new.run())));
+            *task = Some(AbortOnDrop(self.runtime.handle().spawn(boxed(new.run()))));
         }
     }
 

@@ -11,7 +11,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{AbortOnDrop, warn};
+use lock_core::backend::kit::{AbortOnDrop, boxed, warn};
 use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio::time::{sleep, timeout};
 
@@ -67,9 +67,9 @@ impl Database {
             connections.ready().await?;
             let database = Arc::clone(self);
             // The caller's runtime may have no timers.
-            let examine = async move { timeout(LOGIN_TIMEOUT, database.examine()).await };
+            let examine = async move { timeout(LOGIN_TIMEOUT, boxed(database.examine())).await };
             // The table may be created later. If it is not, the first request says so.
-            let _ = connections.spawn(examine).await;
+            let _ = connections.spawn(boxed(examine)).await;
         }
         Ok(())
     }
@@ -83,14 +83,14 @@ impl Database {
         match self.known_layout() {
             Some(layout) => Ok(layout),
             // Boxed, because it is rare.
-            None => Box::pin(self.examine()).await,
+            None => boxed(self.examine()).await,
         }
     }
 
     /// Like [`ready`](Self::ready), for a request that would not notice a migration.
     pub(crate) async fn present_layout(&self) -> Result<Layout, BackendError> {
         match self.known_layout() {
-            Some(Layout::Unmigrated) => Box::pin(self.examine()).await,
+            Some(Layout::Unmigrated) => boxed(self.examine()).await,
             _ => self.ready().await,
         }
     }
@@ -212,7 +212,7 @@ impl Database {
     pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> Option<AbortOnDrop> {
         match &self.transport {
             Transport::Own(connections) => {
-                Some(connections.spawn(clean(Arc::downgrade(self), interval)))
+                Some(connections.spawn(boxed(clean(Arc::downgrade(self), interval))))
             }
             Transport::Borrowed(_) => None,
         }
@@ -265,7 +265,7 @@ mod tests {
         let server = PostgresServer::start();
         let connected = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await;
         let (client, connection) = connected.unwrap();
-        let _connection = tokio::runtime::Handle::current().spawn(connection);
+        let _connection = tokio::runtime::Handle::current().spawn(boxed(connection));
         let text = statement::TABLES.text(&TableName::default(), Layout::Unmigrated);
         let tables = client.prepare(&text.with_preamble(Preamble::None)).await;
         let tables = tables.unwrap();

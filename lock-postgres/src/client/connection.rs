@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt as _, StreamExt as _, TryStreamExt as _};
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio_postgres::{AsyncMessage, Client, Error, Statement};
@@ -55,12 +55,12 @@ impl ClientConnection {
         let (alive, mut dropped) = watch::channel(None);
         let unreplicated = Arc::<AtomicU64>::default();
         let reading = read(messages, on_message, Arc::clone(&unreplicated));
-        Handle::current().spawn(async move {
+        Handle::current().spawn(boxed(async move {
             tokio::select! {
                 () = reading => {}
                 () = dropped.changed().then(|_| tokio::time::sleep(CLOSING)) => {}
             }
-        });
+        }));
         // By default, the server replans each statement for its first five runs, which takes longer
         // than running it. No plan benefits from the argument values. Sequential scans are disabled
         // because a plan for a small table is kept after the table has grown. JIT is disabled

@@ -13,7 +13,7 @@ use futures_util::stream::{self, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, warn,
+    CredentialsSource, LoginPauses, LoginTimeout, Resolver, boxed, first_to_answer, warn,
 };
 use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
@@ -186,7 +186,7 @@ impl Connector {
     /// Logs in at the first address of `host` that responds.
     async fn open_addresses(&self, host: &Config) -> Result<Opened, BackendError> {
         let Some(name) = hosts::name_to_look_up(host) else {
-            return self.log_in(host.clone()).await;
+            return boxed(self.log_in(host.clone())).await;
         };
         let resolver = Resolver::default();
         let addresses = resolver.resolve(name, hosts::port(host, 0), self.connect_timeout());
@@ -198,7 +198,7 @@ impl Connector {
             if !matches!(address, SocketAddr::V6(address) if address.scope_id() != 0) {
                 host.hostaddr(address.ip());
             }
-            self.log_in(host)
+            boxed(self.log_in(host))
         };
         self.first_to_answer(&addresses, open).await
     }
@@ -315,7 +315,7 @@ impl Driver for Connector {
         let hosts = hosts.ok().filter(|it| it.len() > 1).unwrap_or_default();
         let asked = hosts.into_iter().map(|host| async move {
             let name = format!("{}:{}", hosts::names(&host).concat(), hosts::port(&host, 0));
-            (name, self.in_time(self.primary_at(host)).await)
+            (name, self.in_time(boxed(self.primary_at(host))).await)
         });
         Finding::of_hosts(join_all(asked).await)
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::LoginTimeout;
+use lock_core::backend::kit::{LoginTimeout, boxed};
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, Moment};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -110,13 +110,13 @@ impl Driver for Sibling {
             sent: Moment::now(),
             latency: Duration::ZERO,
         });
-        Handle::current().spawn(async move {
+        Handle::current().spawn(boxed(async move {
             tokio::select! {
                 _ = owned.serve(&mut queue, on_message, report) => {}
                 _ = dropped => {}
             }
             fail_remaining(queue).await;
-        });
+        }));
         let connection = Remote {
             requests,
             pace,
