@@ -6,7 +6,7 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{Backoff, Subscribers, lock};
+use lock_core::backend::kit::{Backoff, Subscribers, boxed, lock};
 use lock_core::backend::{BackendError, LockKey, Moment, Place, SharedRuntime, Wakeup, Wakeups};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -106,7 +106,7 @@ impl<F: ChangeFeed> FeedWakeups<F> {
             let run = Arc::clone(&self.0).run(sender, has_gap);
             Task {
                 status,
-                abort: self.0.runtime.handle().spawn(run).abort_handle(),
+                abort: self.0.runtime.handle().spawn(boxed(run)).abort_handle(),
                 last_subscription: Moment::now(),
                 recent: BTreeSet::new(),
                 filter: None,

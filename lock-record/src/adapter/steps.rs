@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lock_core::backend::kit::Combiner;
+use lock_core::backend::kit::{Combiner, boxed};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, Busy, LockKey, Owner, Ownership, Renew, RenewRequest,
 };
@@ -112,7 +112,7 @@ impl<S: RecordStore> RecordBackend<S> {
             };
             requests.push(async move {
                 // Boxed, because thousands of these futures can be pending.
-                match Box::pin(self.renew_key(key, renewals, patience)).await {
+                match boxed(self.renew_key(key, renewals, patience)).await {
                     Ok(all) => answers
                         .into_iter()
                         .zip(all)
