@@ -4,7 +4,7 @@ use std::error::Error;
 use std::fmt;
 use std::sync::Arc;
 
-use lock_core::backend::kit::CredentialsSource;
+use lock_core::backend::kit::{Boxed, CredentialsSource, boxed};
 use lock_core::backend::{BackendError, SharedRuntime};
 
 use crate::backend::EtcdBackend;
@@ -84,9 +84,16 @@ impl EtcdBackendBuilder {
     ///
     /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<EtcdBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.store.client.connect().await?;
-        Ok(backend)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<EtcdBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.store.client.connect().await?;
+            Ok(backend)
+        })
     }
 
     /// Like [`connect`](Self::connect), but connects at the first call.

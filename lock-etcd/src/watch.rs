@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{AbortOnDrop, Backoff};
+use lock_core::backend::kit::{AbortOnDrop, Backoff, boxed};
 use lock_core::backend::{BackendError, LockKey, Moment, Place, SharedRuntime, Wakeup, Wakeups};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -60,7 +60,7 @@ impl Wakeups for Watches {
             // Do this last, because only the task can wake a waiter that is no longer polled.
             self.store.waiters.subscribe(waiter.id, watcher.woken);
         }
-        let _task = AbortOnDrop(self.runtime.handle().spawn(watcher.follow(events)));
+        let _task = AbortOnDrop(self.runtime.handle().spawn(boxed(watcher.follow(events))));
         Ok(Box::new(Subscription { notify, _task }))
     }
 

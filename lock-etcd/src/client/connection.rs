@@ -10,6 +10,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{Builder, SendRequest};
 use hyper::http::uri::{PathAndQuery, Uri};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use lock_core::backend::kit::boxed;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
@@ -58,12 +59,12 @@ impl Connection {
             requests,
             queueing: Arc::clone(&queueing),
         };
-        Handle::current().spawn(async move {
+        Handle::current().spawn(boxed(async move {
             let _ = (&mut driver).await;
             // The driver owns the queue of requests.
             let _guard = queueing.lock();
             drop(driver);
-        });
+        }));
         // With this header, a member that has no leader rejects requests and cancels watches
         // instead of waiting.
         let mut metadata = MetadataMap::new();
