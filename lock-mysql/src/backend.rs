@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::kit::{CredentialsSource, LoginPauses, Logins, Reconnecting};
+use lock_core::backend::kit::{Boxed, CredentialsSource, LoginPauses, Logins, Reconnecting, boxed};
 use lock_core::backend::{BackendError, SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
 use tokio::sync::watch;
@@ -125,11 +125,18 @@ impl MysqlBackend {
     ///
     /// The table may or may not exist. You may call it again.
     pub async fn create_table(&self) -> Result<(), BackendError> {
-        let table = &self.0.store().table;
-        table.create().await?;
-        // Locks work without the permission to delete.
-        let _ = table.clean().await;
-        Ok(())
+        self.create_table_boxed().await
+    }
+
+    /// Keeps the code for requests out of the caller's crate.
+    fn create_table_boxed(&self) -> Boxed<'_, Result<(), BackendError>> {
+        boxed(async move {
+            let table = &self.0.store().table;
+            table.create().await?;
+            // Locks work without the permission to delete.
+            let _ = table.clean().await;
+            Ok(())
+        })
     }
 
     /// Makes waiters poll, so that they need no connections of their own. They then ignore the
@@ -210,9 +217,16 @@ impl MysqlBackendBuilder {
     ///
     /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<MysqlBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.0.sample_clock().await?;
-        Ok(backend)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<MysqlBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.0.sample_clock().await?;
+            Ok(backend)
+        })
     }
 
     /// Returns a backend that connects at its first call.

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Connect, PendingReply, Reconnecting};
+use lock_core::backend::kit::{Connect, PendingReply, Reconnecting, boxed};
 use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
@@ -86,7 +86,7 @@ impl Connect for Server {
             runtime: Handle::current(),
             alive: queue.alive.subscribe(),
         };
-        pool.runtime.spawn(queue.serve(wire, Duration::MAX));
+        pool.runtime.spawn(boxed(queue.serve(wire, Duration::MAX)));
         Ok(pool)
     }
 
@@ -167,13 +167,13 @@ impl Pool {
             return;
         };
         let queue = Weak::clone(&self.queue);
-        self.runtime.spawn(async move {
+        self.runtime.spawn(boxed(async move {
             let (Ok(wire), Some(queue)) = (login.open().await, queue.upgrade()) else {
                 return sleep(PACE).await;
             };
             queue.serve(wire, FURTHER_LASTS).await;
             drop(permit);
-        });
+        }));
     }
 }
 

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{Subscribers, lock};
+use lock_core::backend::kit::{Subscribers, boxed, lock};
 use lock_core::backend::{
     AcquireRequest, BackendError, LockKey, Moment, Owner, Place, SharedRuntime, WaitKind, Wakeup,
     Wakeups,
@@ -245,7 +245,7 @@ impl Queue {
             shared
                 .runtime
                 .handle()
-                .spawn(connection.run(line, pool_ended));
+                .spawn(boxed(connection.run(line, pool_ended)));
         }
         state.lines.push(LineHandle {
             place: place.clone(),

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::Batches;
+use lock_core::backend::kit::{Batches, boxed};
 use lock_core::backend::{BackendError, Capabilities, LockKey, SharedRuntime};
 use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
 
@@ -133,7 +133,7 @@ impl RecordStore for Rows {
             let table = self.table.clone();
             self.runtime
                 .handle()
-                .spawn(async move { table.clean().await });
+                .spawn(boxed(async move { table.clean().await }));
         }
         Ok(outcome)
     }

@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Subscribers, Subscription, lock};
+use lock_core::backend::kit::{Subscribers, Subscription, boxed, lock};
 use lock_core::backend::{LockKey, Moment, SharedRuntime};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
@@ -71,7 +71,7 @@ impl Watcher {
         let subscription = self.subscribers.subscribe([key.as_str()], ());
         let mut rows = lock(&self.rows);
         if rows.is_empty() {
-            self.runtime.handle().spawn(Arc::clone(self).run());
+            self.runtime.handle().spawn(boxed(Arc::clone(self).run()));
         }
         let row = Watched {
             since: Moment::now(),
