@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::CredentialsSource;
+use lock_core::backend::kit::{Boxed, CredentialsSource, boxed};
 use lock_record::RecordBackend;
 
 use crate::connection::Server;
@@ -119,7 +119,12 @@ impl MongodbBackend {
     ///
     /// The collection may or may not exist. You may call it again.
     pub async fn create_collection(&self) -> Result<(), BackendError> {
-        layout::create(&self.0.store().server).await
+        self.create_collection_boxed().await
+    }
+
+    /// Keeps the code for requests out of the caller's crate.
+    fn create_collection_boxed(&self) -> Boxed<'_, Result<(), BackendError>> {
+        boxed(async move { layout::create(&self.0.store().server).await })
     }
 
     /// Makes waiters poll, so that the backend opens no change stream.
@@ -186,16 +191,23 @@ impl MongodbBackendBuilder {
     ///
     /// Dropping the future only abandons the connection.
     pub async fn connect(self) -> Result<MongodbBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        let connection = backend.0.store().server.connect().await?;
-        backend.0.sample_clock().await?;
-        // Checking here saves the first lock two requests. A failure is left for that lock to
-        // report, because the caller may be about to create the collection.
-        let _ = backend.0.store().check_once().await;
-        Ok(if connection.target.is_replicated {
-            backend
-        } else {
-            backend.without_wakeups()
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<MongodbBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            let connection = backend.0.store().server.connect().await?;
+            backend.0.sample_clock().await?;
+            // Checking here saves the first lock two requests. A failure is left for that lock to
+            // report, because the caller may be about to create the collection.
+            let _ = backend.0.store().check_once().await;
+            Ok(if connection.target.is_replicated {
+                backend
+            } else {
+                backend.without_wakeups()
+            })
         })
     }
 

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use lock_core::backend::BackendErrorCause::{Credentials, Tls};
 use lock_core::backend::kit::{
-    AbortOnDrop, Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting,
+    AbortOnDrop, Connect, CredentialsSource, LoginPauses, Logins, Open, Reconnecting, boxed,
 };
 use lock_core::backend::{
     BackendError, BackendErrorKind, Moment, SharedRuntime, plaintext_password,
@@ -196,7 +196,9 @@ impl Connector {
         // Only mongos sends `msg`.
         let is_replicated = hello.contains_key("setName") || hello.contains_key("msg");
         Ok(Connection {
-            _pings: AbortOnDrop(Handle::current().spawn(keep_open(database.clone(), max_idle))),
+            _pings: AbortOnDrop(
+                Handle::current().spawn(boxed(keep_open(database.clone(), max_idle))),
+            ),
             target: Target {
                 collection: database.collection(&self.url.collection),
                 database,
