@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::misplaced_password;
+use lock_core::backend::kit::{Boxed, boxed, misplaced_password};
 use lock_record::RecordBackend;
 use lock_record::kit::{Url, invalid_url};
 
@@ -67,9 +67,16 @@ impl KubernetesBackendBuilder {
     ///
     /// It changes nothing in the cluster.
     pub async fn connect(self) -> Result<KubernetesBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.0.sample_clock().await?;
-        Ok(backend)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<KubernetesBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.0.sample_clock().await?;
+            Ok(backend)
+        })
     }
 
     /// Returns a backend that reads its configuration at its first call.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use http::Method;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use lock_core::backend::{BackendError, Moment};
 use lock_record::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 use tokio::runtime::Handle;
@@ -65,10 +65,10 @@ impl Turns {
         let turn = Arc::clone(&self.turns).acquire_owned().await;
         let answer = send(call).await?;
         if answer.retry_after.is_some() {
-            Handle::current().spawn(async move {
+            Handle::current().spawn(boxed(async move {
                 sleep(SHORT_PAUSE).await;
                 drop(turn);
-            });
+            }));
             let (at, mut refused) = (Moment::now(), lock(&self.refused));
             refused.retain(|_, it| it.at.until(&at) < REQUEST_LIMIT);
             let answer = answer.clone();

@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use http::StatusCode;
 use http_body_util::BodyExt as _;
-use lock_core::backend::kit::{AbortOnDrop, Backoff, current_runtime, hedged, warn};
+use lock_core::backend::kit::{AbortOnDrop, Backoff, boxed, current_runtime, hedged, warn};
 use lock_core::backend::{BackendError, LockKey, Moment, Place, Wakeup, Wakeups};
 use lock_record::kit::REQUEST_LIMIT;
 use tokio::sync::{Notify, Semaphore};
@@ -62,7 +62,7 @@ impl Wakeups for Watches {
             name: name_of(key),
             changed: Arc::clone(&changed),
         };
-        let task = AbortOnDrop(runtime.spawn(watch.run()));
+        let task = AbortOnDrop(runtime.spawn(boxed(watch.run())));
         tried.notified().await;
         Ok(Box::new(Subscription {
             changed,
