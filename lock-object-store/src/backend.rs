@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::backend::BackendError;
+use lock_core::backend::kit::{Boxed, boxed};
 use lock_record::RecordBackend;
 use object_store::ObjectStore;
 use object_store::path::Path;
@@ -99,13 +100,22 @@ impl ObjectStoreBackend {
         store: Arc<dyn ObjectStore>,
         folder: impl Into<Path>,
     ) -> Result<Self, BackendError> {
-        let path = folder.into();
-        let place = format!("{store}/{path}");
-        let mut folder = Folder::new(store, path, place);
-        folder.swaps_missing = folder.check().await?;
-        let backend = RecordBackend::new(Objects::Given(Arc::new(folder)));
-        backend.sample_clock().await?;
-        Ok(Self(backend))
+        Self::open_boxed(store, folder.into()).await
+    }
+
+    /// Keeps the code for requests out of the caller's crate.
+    fn open_boxed(
+        store: Arc<dyn ObjectStore>,
+        path: Path,
+    ) -> Boxed<'static, Result<Self, BackendError>> {
+        boxed(async move {
+            let place = format!("{store}/{path}");
+            let mut folder = Folder::new(store, path, place);
+            folder.swaps_missing = folder.check().await?;
+            let backend = RecordBackend::new(Objects::Given(Arc::new(folder)));
+            backend.sample_clock().await?;
+            Ok(Self(backend))
+        })
     }
 
     /// The tolerated clock skew between the store's servers. Default: 2 s.

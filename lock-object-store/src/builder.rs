@@ -1,6 +1,6 @@
 //! Connecting to a URL.
 
-use lock_core::backend::kit::Reconnecting;
+use lock_core::backend::kit::{Boxed, Reconnecting, boxed};
 use lock_core::backend::{BackendError, SharedRuntime};
 use lock_record::RecordBackend;
 use lock_record::kit::Url;
@@ -83,9 +83,16 @@ impl ObjectStoreBackendBuilder {
     ///
     /// The check runs to completion. It writes only probe objects.
     pub async fn connect(self) -> Result<ObjectStoreBackend, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.0.sample_clock().await?;
-        Ok(backend)
+        self.connect_boxed().await
+    }
+
+    /// Keeps the code for connecting out of the caller's crate.
+    fn connect_boxed(self) -> Boxed<'static, Result<ObjectStoreBackend, BackendError>> {
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.0.sample_clock().await?;
+            Ok(backend)
+        })
     }
 
     /// Returns a backend that checks the server before its first request.

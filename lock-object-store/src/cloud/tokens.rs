@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::backend::Moment;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{boxed, lock};
 use object_store::{CredentialProvider, Result};
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -44,12 +44,12 @@ impl<T: Send + Sync + 'static> Tokens<T> {
             Arc::clone(&self.source).lock_owned().await,
             Arc::clone(&self.last),
         );
-        let task = Handle::current().spawn(async move {
+        let task = Handle::current().spawn(boxed(async move {
             let token = source.get_credential().await?;
             let entry = (Arc::clone(&token), Moment::now());
             *lock(&last) = Some(entry);
             Ok(token)
-        });
+        }));
         task.await.map_err(|error| object_store::Error::Generic {
             store: "token",
             source: error.into(),
