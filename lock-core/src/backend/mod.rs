@@ -64,14 +64,14 @@ pub mod threaded;
 /// that [`Reconnecting`](kit::Reconnecting) can report that a request without a connection was
 /// never sent.
 ///
-/// The kit reads the timeout and the last poll from a thread-local variable. So use the kit inside
-/// the call's own future, and not in a spawned task.
+/// The kit reads the timeout, and whether a poll is the last one, from a thread-local variable. So
+/// use the kit inside the call's own future, and not in a spawned task.
 ///
 /// A backend reports failures as errors. It logs only warnings about the deployment that no error
 /// would show, such as a password that is sent without encryption.
 ///
 /// For each key the store has at most one *entry*: an owner, and the instant at which the entry
-/// expires. Only locks with several holders have more.
+/// expires. Only a lock with several holders has more than one entry.
 ///
 /// 1. A request takes effect in one atomic step at the store. A backend that reads before it writes
 ///    must make the write conditional on the entry being unchanged, and otherwise read again.
@@ -136,8 +136,8 @@ pub mod threaded;
 /// 4. An attempt reserves fencing tokens only if the lock has no other holder. Otherwise its grant
 ///    has the same tokens as the other holders.
 ///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`
-/// 5. With [`AcquireRequest::from`], the new owner replaces that one, and gets its limit. The other
-///    holders stay. `shared::a_ticket_moves_one_reader`
+/// 5. With [`AcquireRequest::from`], the new owner replaces the owner in `from`, and gets its
+///    limit. The other holders stay. `shared::a_ticket_moves_one_reader`
 /// 6. An inspection returns the holder with the entry that lasts longest, and the number of the
 ///    others in [`Holder::others`]. `shared::an_inspection_counts_the_other_readers`
 /// 7. When the lock becomes free, all waiters for which it has room get it, not only the first.
@@ -241,8 +241,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
 
     /// The wake-ups of this store: `Some` exactly if [`Capabilities::wakeups`] is set.
     ///
-    /// There is no default, because a wrapper that forgot to forward it would make every waiter
-    /// poll. `lifecycle::capabilities_never_change_and_match_the_behaviour`
+    /// This method has no default implementation, because a wrapper that forgot to forward it would
+    /// make every waiter poll. `lifecycle::capabilities_never_change_and_match_the_behaviour`
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>>;
 
     /// The address of the store, without secrets, or `None` (the default) if it is not known. A
@@ -255,7 +255,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// [`Capabilities::role`] is set.
     ///
     /// A [`Quorum`](crate::Quorum) gives no vote to a replica, and only one vote to members that
-    /// share a server. The default [`Role`] describes a server that reports neither.
+    /// share a server. The default [`Role`] describes a server that is not a replica, and has no
+    /// known identity.
     async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
         let _ = key;
         Ok(Role::default())

@@ -27,7 +27,7 @@ pub(crate) struct Context<L: Holding + Scheduled> {
     pub(crate) store: Arc<StoreClient>,
     pub(crate) queues: Arc<WaitQueues<L>>,
     pub(crate) misuse: MisuseLog,
-    /// The process that created these locks.
+    /// The process that created this context.
     process: u32,
     /// One schedule for each runtime. The kit's `PerRuntime` does not fit here: a schedule must
     /// outlive its runtime while guards do, and `PerRuntime` would add a task to each runtime.
@@ -63,7 +63,8 @@ impl<L: Holding + Scheduled> Context<L> {
         if !has_timers(&runtime) {
             return Err(no_runtime());
         }
-        // Not in `new`, because the application may install its recorder after that.
+        // Register the metrics here and not in `new`, because the application may install its
+        // metrics recorder after `new` has run.
         #[cfg(feature = "metrics")]
         crate::telemetry::counters::register();
         // This detects a fork: the child has a new runtime, so its first call finds no schedule.

@@ -1,10 +1,10 @@
 //! The session of a waiter at the store: its place in the store's queue, and its subscription to
 //! wake-ups.
 //!
-//! Setting up either one costs requests, and the place determines when this process is served. So
-//! both belong to the process's wait queue, and outlive a single caller. Dropping a place removes
-//! it from the store in the background, because it would otherwise delay the waiters of other
-//! processes.
+//! Getting a place and subscribing both cost requests, and the place determines when this process
+//! is served. So both belong to the process's wait queue, and outlive a single caller. Dropping a
+//! place removes it from the store in the background, because it would otherwise delay the waiters
+//! of other processes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -78,8 +78,9 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
-    /// Makes a shutdown wait for this place. The field is dropped after `drop` has counted the
-    /// request to leave as in flight, so a shutdown always sees one of the two.
+    /// Makes a shutdown wait for this place. The field is dropped only after `drop` has counted the
+    /// request that removes the place as in flight. So a shutdown always sees either the place or
+    /// that request.
     _counted: Call<Arc<InFlight>>,
 }
 
@@ -87,9 +88,10 @@ impl StoreSession {
     /// How long the store must keep the place after an attempt, so that the next attempt arrives in
     /// time.
     ///
-    /// That is one second for the delay between attempts, plus twice the round trip and the wait
-    /// for a permit, because both may take longer next time. The result is between 3 and 30 s. The
-    /// upper limit exists because a frozen waiter delays the others for this long.
+    /// The time is one second for the delay between attempts, plus twice the sum of the last round
+    /// trip and the last wait for a request permit, because both may take longer next time. The
+    /// result is between 3 and 30 s. The upper limit exists because a frozen waiter delays the
+    /// others for this long.
     pub(crate) fn max_silence(&self) -> Duration {
         let travel = self
             .round_trip
@@ -128,9 +130,9 @@ impl StoreSession {
         }
     }
 
-    /// Updates the session after a grant, with which the store has removed the place. A
-    /// subscription that may belong to that place is dropped, because the next attempt gets a new
-    /// place.
+    /// Updates the session after a grant. The store removes the waiter's place when it grants the
+    /// lock. A subscription that may belong to that place is dropped, because the next attempt gets
+    /// a new place.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(

@@ -30,10 +30,10 @@ pub(super) enum Purpose {
     Single,
     /// The caller takes the entry over from this owner.
     TakeOver(Owner),
-    /// The caller acquires one lock of a set. It takes no place in the store's queue, but retries
-    /// after a failure.
+    /// The caller acquires one lock of a set. The attempt takes no place in the store's queue. The
+    /// caller retries on its own after a failure.
     Batch,
-    /// The caller has been waiting for the lock `since` this time. `was_busy` is set if an earlier
+    /// The caller waits for the lock, and began to wait at `since`. `was_busy` is set if an earlier
     /// attempt found the lock busy.
     Wait {
         since: Moment,
@@ -50,7 +50,7 @@ pub(super) struct FailedAttempt {
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
     /// Whether the store was already delivering wake-ups for the waiter's place before the attempt.
-    /// If so, a new subscription cannot have missed one.
+    /// If so, no wake-up was missed between the attempt and a new subscription.
     pub(super) listening: bool,
     /// Resolves when the release of this attempt has got a response or has failed. `None` if there
     /// is nothing to release.
@@ -67,8 +67,8 @@ struct PendingAttempt {
     owner: Owner,
     from: Option<Owner>,
     at_most: u32,
-    /// Whether the caller waits if the lock is busy. If not, the attempt must not use the session's
-    /// place in the store's queue, because the next waiter needs it.
+    /// Whether the caller waits if the lock is busy. If not, the attempt must not use the place
+    /// that this process has in the store's queue, because the next waiter needs it.
     waits: bool,
     wait_kind: WaitKind,
     /// How long the lease may linger after its release.
@@ -77,8 +77,8 @@ struct PendingAttempt {
 }
 
 impl Acquirer<'_> {
-    /// Sends one request with a new owner. The validity counts from `now`, which may be in the past
-    /// but not in the future.
+    /// Sends one request with a new owner. The validity of a grant counts from `now`, which may be
+    /// in the past but not in the future.
     ///
     /// A grant that arrives with less than the minimum validity is released. So is an attempt with
     /// an unknown outcome, which may have been granted.
@@ -125,9 +125,9 @@ impl Acquirer<'_> {
 
     /// Returns the timeout of an attempt.
     ///
-    /// On a slow store, a caller that retries gets the extended timeout, but at most one operation
-    /// timeout more than the rest of its wait. The heartbeat of `head` is then extended too, so
-    /// that the waiters behind it do not take over.
+    /// On a slow store, a caller that retries gets the extended timeout. That timeout is limited to
+    /// the rest of the caller's wait, plus one operation timeout. The heartbeat of `head` is then
+    /// extended too, so that the waiters behind it do not take over.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,
@@ -164,8 +164,9 @@ fn run_attempt(
             let error = LockError::Closed { key: attempt.key };
             return Err(FailedAttempt::error(error, Duration::ZERO, None, head));
         };
-        // Arm the cleanup before sending. Unless it is cancelled below, it releases the owner, even
-        // if the backend panics or the runtime drops this future.
+        // Create the cleanup guard before sending. Unless the guard is cancelled below, it releases
+        // any entry that this attempt creates, even if the backend panics or the runtime drops this
+        // future.
         let cleanup = attempt.cleanup(&attempt.owner);
         let response = attempt.send(&mut head, budget).await;
         let now = Moment::now();
@@ -208,7 +209,7 @@ fn run_attempt(
                     attempt.keep_place(head, busy.place, busy.is_queued);
                 }
                 // The holder may be an earlier attempt of this process that the store applied late.
-                // No guard exists for it, so release it.
+                // No guard exists for that attempt, so release its entry.
                 let abandoned = &attempt.context.store.abandoned;
                 if let Some(owner) = abandoned.take_holder(&attempt.key, &busy.holder) {
                     drop(attempt.cleanup(&owner).granted());

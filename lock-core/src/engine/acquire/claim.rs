@@ -86,7 +86,8 @@ fn grant_id(holder: &Holder) -> GrantId {
 /// The waiter's side of a claim. Dropping it releases the claim.
 #[derive(Default)]
 pub(super) struct Claimant {
-    /// The grant in the waiter's last busy response, and the earliest time of its next request.
+    /// The grant in the waiter's last busy response, and the earliest time of the waiter's next
+    /// request for its claim.
     seen: Option<(GrantId, Deadline)>,
     /// When the waiter last saw that the store has granted the lock to another caller.
     overtaken_at: Option<Moment>,
@@ -105,9 +106,9 @@ impl Claimant {
         if std::mem::replace(last, grant) != grant {
             self.overtaken_at = Some(now);
         }
-        // A candidate drops its claim once the leader has not changed for a ttl: a leader may stay
-        // for months, and a claim costs a write each second. Other waiters keep their claims, or
-        // they could starve.
+        // A candidate in an election drops its claim once the leader has not changed for a ttl: a
+        // leader may stay for months, and a claim costs a write each second. Other waiters keep
+        // their claims, or they could starve.
         let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
         if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
             self.overtaken_at = None;
@@ -192,8 +193,8 @@ impl ClaimTask {
 }
 
 impl Acquirer<'_> {
-    /// Whether this process makes and respects claims, which it does if some waiters may be outside
-    /// the store's queue.
+    /// Whether this process makes claims and yields to the claims of others. It does so if some
+    /// waiters may be outside the store's queue.
     pub(super) fn respects_claims(&self) -> bool {
         self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
     }

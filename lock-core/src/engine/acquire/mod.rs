@@ -55,7 +55,7 @@ pub(crate) struct Acquirer<'a> {
     resolved: ResolvedOptions,
     /// The maximum number of concurrent holders.
     at_most: u32,
-    /// Counts the retries of a caller that waits for several locks in turn.
+    /// Counts the retries of a caller that waits for several locks one after another.
     counter: Option<&'a RetryCounter>,
 }
 
@@ -97,7 +97,7 @@ impl<'a> Acquirer<'a> {
         })
     }
 
-    /// How the log treats the key in the text of an error.
+    /// Describes which keys the text of an error may contain, and whether the log may show them.
     fn keys_in_logs(&self) -> Keys<'a> {
         Keys::of(self.key, self.resolved.names_key())
     }
@@ -108,7 +108,7 @@ impl<'a> Acquirer<'a> {
         self
     }
 
-    /// Tries once.
+    /// Tries once to acquire the lock.
     pub(crate) async fn try_acquire(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_once(Purpose::Single, start))
             .await
@@ -121,7 +121,7 @@ impl<'a> Acquirer<'a> {
             .await
     }
 
-    /// Tries once to take the lock over from `from`.
+    /// Tries once to take the lock over from the owner `from`.
     pub(crate) async fn resume(&self, from: &Owner) -> Result<NewLease, LockError> {
         self.run(|start| self.take_over(from, start)).await
     }
@@ -286,7 +286,7 @@ impl<'a> Acquirer<'a> {
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
             // The previous holder checked the hand-off limits only for the waiter that got the
-            // offer. A waiter that took over the offer must check its own.
+            // offer. A waiter that took over the offer must check its own limits.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -327,8 +327,8 @@ impl<'a> Acquirer<'a> {
 
     /// How long a contended lease of this caller may linger after its release.
     fn linger(&self) -> Duration {
-        // If the store does not work on any runtime, a lingering lease could not be released when
-        // its runtime shuts down.
+        // Lingering needs a backend that works on every runtime. Otherwise a lingering lease could
+        // not be released when its runtime shuts down.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()

@@ -45,7 +45,8 @@ pub(super) struct Situation {
     pub(super) backoff: Duration,
     /// The store's preferred polling interval, which replaces the default delay.
     pub(super) preferred: Option<Duration>,
-    /// Whether the waiter has claimed the next turn. Its attempts keep the claim alive.
+    /// Whether the waiter has a claim, which makes other processes yield the lock to it. The
+    /// waiter's attempts keep the claim alive.
     pub(super) has_claim: bool,
     pub(super) has_wakeups: bool,
     /// The time after which the store advises to try again.
@@ -57,7 +58,7 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    /// Returns the delay and its reason, given that the options ask for `regular`.
+    /// Returns the delay and its reason. `regular` is the delay that the caller's options ask for.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

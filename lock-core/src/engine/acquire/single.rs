@@ -17,8 +17,8 @@ use crate::types::error::{BackendError, LockError};
 
 /// How the wait queue admits a caller that tries once.
 pub(super) enum Admission {
-    /// The caller may send an attempt with this head. The attempt's validity counts from the given
-    /// time.
+    /// The caller may send an attempt as this queue head. The attempt's validity counts from the
+    /// given time.
     Attempt(QueueHead, Moment),
     /// The caller has received a lingering lease.
     Accepted(NewLease),
@@ -81,7 +81,8 @@ impl Acquirer<'_> {
         let timeout = self.resolved.op_timeout();
         let mut requirements = self.requirements();
         if self.linger().is_zero() {
-            // Only `with_linger` lets a single attempt overtake the waiters of other processes.
+            // A hand-off to a single attempt overtakes the waiters of other processes. So allow it
+            // only if the caller has enabled lingering with `with_linger`.
             requirements.handoff = LocalHandoff::never();
         }
         let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);

@@ -42,7 +42,7 @@ pub(super) struct Sleeper<'a> {
     /// When the last attempt finished.
     since: Moment,
     end_of_wait: Deadline,
-    /// Whether the next request needs a permit from the window.
+    /// Whether the next request needs a permit from the client's flow-control window.
     needs_permit: bool,
     permit: Option<RequestPermit>,
 }
@@ -104,10 +104,12 @@ impl<'a> Sleeper<'a> {
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
         match &session.subscription {
             Subscription::NotTried => {}
-            // Wait for the full delay even if the place has changed, because a subscription that
-            // hangs holds up the waiter.
+            // After a failed subscription, wait for all of `RESUBSCRIBE_AFTER`, even if the
+            // waiter's place in the store's queue has changed. The reason is that a subscription
+            // that hangs holds up the waiter.
             Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
-            // A store that changes the place each time must not cause a busy loop.
+            // A store that returns a new place in its queue for each attempt must not cause a busy
+            // loop.
             Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
             _ => return Ok(false),
         }
@@ -135,8 +137,8 @@ impl<'a> Sleeper<'a> {
             // Without wake-ups, the waiter polls according to its retry policy.
             Subscription::Failed(Moment::now())
         });
-        // If subscribing takes long, for example because its login hangs, it continues in a task
-        // while the waiter polls. On a slow store, the waiter keeps waiting instead, because
+        // If subscribing takes a long time, for example because its login hangs, it continues in a
+        // task while the waiter polls. On a slow store, the waiter keeps waiting instead, because
         // polling would add load.
         let poll_after = if self.needs_permit {
             Duration::MAX
@@ -251,7 +253,8 @@ impl<'a> Sleeper<'a> {
     }
 }
 
-/// Waits until the minimum delay between two attempts has passed `since` the last one.
+/// Waits until the minimum delay between two attempts has passed. The delay counts from `since`,
+/// the end of the last attempt.
 async fn min_delay(since: Moment) {
     let delay = MIN_DELAY.saturating_sub(since.elapsed());
     if !delay.is_zero() {

@@ -34,7 +34,7 @@ const RECHECK_JITTER: f64 = 0.25;
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// If the store prefers its own polling interval, that interval grows to this fraction of the time
-/// waited so far, but at most to this fraction of the ttl.
+/// waited so far. It stops growing when the wait has lasted one ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
 /// The longest wait that counts as [`WaitKind::Short`].
@@ -56,7 +56,8 @@ pub(super) struct RetryLoop<'a> {
     start: Moment,
     time_limit: Option<Duration>,
     delays: Delays,
-    /// When the policy allows the next attempt, counted from `start`. `None` after that attempt.
+    /// When the policy allows the next attempt, counted from `start`. `None` while no retry delay
+    /// is in progress.
     next_retry: Option<Duration>,
     /// The minimum delay while waiting for the holder's entry to expire. It doubles each time that
     /// the entry outlives its reported expiry, which prevents a busy loop.
@@ -94,8 +95,8 @@ impl<'a> RetryLoop<'a> {
         &mut self,
         waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
-        // Release any claim from an earlier time as the head. A queued waiter sends no attempts, so
-        // its claim would only block other processes.
+        // Release any claim that this caller made earlier, while it was the queue head. A queued
+        // waiter sends no attempts, so its claim would only block other processes.
         self.claimant = Claimant::default();
         let head = self.wait_for_position(waiter).await?;
         let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
@@ -114,8 +115,8 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // If this waiter would also poll at the store's preferred interval, it must not take over
-        // from a head for doing so.
+        // A waiter may take over from a head that polls much more slowly than the waiter would.
+        // That does not apply if this waiter would itself poll at the store's preferred interval.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -204,8 +205,8 @@ impl<'a> RetryLoop<'a> {
         let is_busy = matches!(failure, AttemptFailure::Busy { .. });
         let is_counted = self.acquirer.options.retry().is_counted();
         let may_listen = is_busy && (!is_counted || self.next_retry().is_some());
-        // After a new subscription, retry immediately: a release between the last attempt and the
-        // subscription has sent its wake-up too early.
+        // After a new subscription, retry immediately. If the lock was released between the last
+        // attempt and the subscription, this waiter has missed the wake-up.
         let is_ready = may_listen && sleeper.subscribe().await? && !listening;
         if !is_ready {
             let situation = Situation {
@@ -295,8 +296,8 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// After a busy response, claims the next turn if the caller is outside the store's queue and
-    /// other processes have overtaken it. Returns whether they have.
+    /// After a busy response, makes a claim (see `claim.rs`) if the caller is outside the store's
+    /// queue and other processes have overtaken it. Returns whether the caller was overtaken.
     fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
         let acquirer = self.acquirer;
         // A waiter that polls slowly must not claim the lock, which would stay unused while it
@@ -336,7 +337,8 @@ impl<'a> RetryLoop<'a> {
         failure.into_timeout(self.key(), self.start.elapsed())
     }
 
-    /// When the policy allows the next attempt, counted from the start; `None` when it gives up.
+    /// When the policy allows the next attempt, counted from the start of the wait; `None` when it
+    /// gives up.
     fn next_retry(&mut self) -> Option<Duration> {
         if self.next_retry.is_none() {
             let delay = self.delays.next()?;
@@ -348,8 +350,8 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    /// The store's preferred polling interval. It applies only if the caller has kept the default
-    /// for the option behind `reason`.
+    /// The store's preferred polling interval. Returns `None` if the caller has configured its own
+    /// interval: the recheck interval if `reason` is `Recheck`, and the retry delay otherwise.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

@@ -36,7 +36,7 @@ impl AbandonedAttempts {
         self.attempts().iter().any(|(_, known, _)| known == owner)
     }
 
-    /// The owners of the attempts for `key`.
+    /// Returns the owners of the abandoned attempts for `key`.
     #[cfg(feature = "calendar")]
     pub(crate) fn owners_of(&self, key: &LockKey) -> Vec<Owner> {
         let attempts = self.attempts();

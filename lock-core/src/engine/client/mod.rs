@@ -68,8 +68,8 @@ pub(crate) struct StoreClient {
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
-    /// The releases in flight that no wait queue tracks: those of locks without a head position,
-    /// and those of places in the store's queue.
+    /// The releases in flight that no wait queue tracks. Each one releases either a lock whose
+    /// lease has no head position, or a place in the store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
@@ -81,11 +81,11 @@ pub(crate) struct StoreClient {
     pub(crate) spawned: Arc<InFlight>,
     /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
-    /// The number of successful job runs whose note in the store is missing, or would expire too
-    /// early.
+    /// The number of successful job runs whose *note* is missing, or would expire too early. A note
+    /// is the entry in the store that records the state of a run.
     pub(crate) unrecorded_jobs: AtomicUsize,
-    /// The notes of jobs that did not start. The store may still have them, but they use up no
-    /// period.
+    /// The start notes that this process has withdrawn, because their jobs did not start. The store
+    /// may still have these entries, but they do not count as the run of a period.
     #[cfg(feature = "calendar")]
     pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,
@@ -162,7 +162,8 @@ impl StoreClient {
         self.backend_idle().await;
     }
 
-    /// Rejects new requests from now on, and runs `release_scheduled`.
+    /// Rejects new requests from now on, and runs `release_scheduled`, which releases the leases in
+    /// the schedules.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.in_flight.close(release_scheduled);
     }
@@ -252,8 +253,8 @@ impl StoreClient {
     ) -> Result<Released, LockError> {
         Ok(match outcome.into_result(key)? {
             Ownership::Held => Released::Released,
-            // The client may have sent the release twice, and the first copy may have removed the
-            // entry.
+            // The store's client library may have sent the release twice, and the first copy may
+            // have removed the entry.
             Ownership::Absent if self.capabilities.resends => Released::Released,
             Ownership::Absent => Released::Expired,
             Ownership::Taken => Released::TakenOver,

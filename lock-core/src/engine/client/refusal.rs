@@ -21,8 +21,8 @@ pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 pub(crate) struct Refusal {
     /// The time of the last error, if that error was permanent.
     since: Option<Moment>,
-    /// For how long the store rejected the caller before `since`. An outage between two rejections
-    /// does not count.
+    /// How long the store had been rejecting the caller before `since`. An outage between two
+    /// rejections does not count.
     before: Duration,
     backoff: Backoff,
 }

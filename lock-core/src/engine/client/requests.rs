@@ -64,8 +64,8 @@ impl Budget {
         }
     }
 
-    /// Tells the kit the lock's renewal timeout. If this request needs a new connection, the kit
-    /// paces the logins as it would for a renewal of that lock.
+    /// Passes the lock's renewal timeout to the connection code in `backend::kit`. If this request
+    /// needs a new connection, the kit paces the logins as it would for a renewal of that lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);
         self
@@ -137,9 +137,10 @@ impl StoreClient {
     /// renewals from another `runtime`, which may have one.
     ///
     /// The other runtime may be blocked, or its connection may be dead. So the current runtime
-    /// keeps trying too, and the first side to finish provides the result. This is the only case in
-    /// which the engine has a request in flight twice. A duplicate is harmless unless it shortens
-    /// an entry, so a batch with such a request is sent only from the current runtime.
+    /// keeps sending the renewals too, and the runtime that finishes first provides the result.
+    /// This is the only case in which the engine has a request in flight twice. A duplicate is
+    /// harmless unless it shortens an entry, so a batch that contains a shortening is sent only
+    /// from the current runtime.
     pub(crate) async fn renew_on(
         self: &Arc<Self>,
         runtime: &Handle,

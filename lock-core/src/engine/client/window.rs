@@ -68,8 +68,8 @@ pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 /// this long. The threshold is a quarter of the operation timeout, so that the window takes effect
 /// before requests time out.
 ///
-/// `took` includes the wait for the last permit. The window itself keeps responses fast, so without
-/// that time all callers would stop using it at the same moment.
+/// `took` includes the wait for the last permit. The window itself keeps responses fast, so if
+/// `took` excluded that wait, all callers would stop using the window at the same moment.
 pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
@@ -88,8 +88,9 @@ impl Window {
 
     /// Waits for a permit. Returns `None` if no caller has received one for two extended timeouts.
     ///
-    /// A permit covers at most a subscription and an attempt. So after that time, the permits must
-    /// belong to futures that the application has stopped polling.
+    /// A permit covers at most a subscription and an attempt. So if no permit becomes available for
+    /// two extended timeouts, the permits must belong to futures that the application has stopped
+    /// polling.
     pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.reset_if_idle();
         let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());

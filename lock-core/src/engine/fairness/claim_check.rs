@@ -1,5 +1,6 @@
 //! Decides when a process that repeatedly acquires a lock must check whether a waiter of another
-//! process has claimed the next turn. `engine/acquire/claim.rs` explains claims.
+//! process has a *claim*: an entry that asks other processes to let that waiter acquire the lock
+//! next. `engine/acquire/claim.rs` explains claims.
 //!
 //! A check costs a request. So the timer of a lock runs only while this process holds the lock or
 //! waits for it, and a lock that is mostly free is rarely checked.
@@ -45,14 +46,14 @@ impl ClaimTimer {
         self.releases = self.releases.saturating_add(1);
     }
 
-    /// Schedules the next check, after one that took `round_trip`.
+    /// Schedules the next check, after a check that took `round_trip`.
     pub(crate) fn reset(&mut self, now: Moment, round_trip: Duration) {
         let interval = round_trip.saturating_mul(ROUND_TRIPS);
         self.due = now.after(interval.clamp(INTERVALS.0, INTERVALS.1));
     }
 }
 
-/// The timers of the most recently removed wait queues, oldest first.
+/// The claim timers of the most recently removed wait queues, oldest first.
 ///
 /// If a single task acquires a lock in a loop, each release removes the wait queue. The next
 /// acquisition must resume the timer, or the process would never check for claims.

@@ -19,16 +19,16 @@ use crate::runtime::clock::Moment;
 /// attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The pause after two releases in quick succession. If the first release woke a remote waiter that
-/// then found the lock busy, that waiter sleeps for a millisecond, and its timer may fire another
-/// millisecond late.
+/// The pause if this process has released the lock twice in quick succession. If the first release
+/// woke a remote waiter that then found the lock busy, that waiter sleeps for a millisecond, and
+/// its timer may fire another millisecond late.
 const LONG_PAUSE: Duration = Duration::from_millis(3);
 
 /// After this process has seen another holder, it assumes for this long that the other process
 /// wants the lock again.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// A streak lasts this many times longer if no other holder was seen recently.
+/// The time limit of a streak is multiplied by this factor if no other holder was seen recently.
 const ALONE_FACTOR: u32 = 4;
 
 /// How long this process has had a lock without a pause.
@@ -80,7 +80,7 @@ impl HoldStreak {
         }
     }
 
-    /// How long the next head must still pause.
+    /// Takes the pending pause, and returns how much of it the next queue head must still wait.
     pub(crate) fn take_pause(&mut self, now: Moment) -> Duration {
         match self.pause.take() {
             Some((start, pause)) => pause.saturating_sub(start.until(&now)),

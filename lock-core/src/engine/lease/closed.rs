@@ -23,12 +23,13 @@ use crate::types::released::Released;
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// A private copy of the lease's validity, so that renewals cannot revive the guard.
+    /// A private copy of the lease's validity, so that renewals of the closed entry cannot revive
+    /// the guard.
     validity: Validity,
     /// Renewals never extend the entry beyond this time.
     limit: Deadline,
     /// The latest expiry of the entry when the lease was closed. Unlike `validity`, it includes a
-    /// renewal that started between the copy and the closing.
+    /// renewal that started after `validity` was copied, but before the lease was closed.
     latest_expiry: Deadline,
 }
 
@@ -60,9 +61,9 @@ impl Lease {
 }
 
 impl ClosedLease {
-    /// Keeps renewing the entry, and returns once it may have expired or is lost. This helps while
-    /// a store rejects new entries but still renews existing ones, as Redis does when it is out of
-    /// memory.
+    /// Keeps renewing the entry, and returns once the entry may have expired or is lost. This helps
+    /// while a store rejects new entries but still renews existing ones, as Redis does when it is
+    /// out of memory.
     ///
     /// Renewals stop after two minutes (`LONGEST_REFUSAL`), at a shutdown, or at the hold limit of
     /// the lock's renewal policy.

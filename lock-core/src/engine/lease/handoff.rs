@@ -139,8 +139,9 @@ impl Lease {
         let after = {
             let mut state = self.state();
             if matches!(state.entry, EntryState::Offered | EntryState::Lingering) {
-                // `release` has offered the lease already. Its future was dropped, and now the
-                // guard is dropped too. The waiter may still accept the lease.
+                // An earlier call of `release` has already offered the lease. The future of that
+                // call was dropped, and now the guard is being dropped too. The waiter may still
+                // accept the lease.
                 return true;
             }
             self.check_deadline(&mut state, now);
@@ -184,7 +185,7 @@ impl Lease {
         Some(after)
     }
 
-    /// Whether the limits of both the holder and the waiter allow another hand-off.
+    /// Whether the `LocalHandoff` limits of both the holder and the waiter allow another hand-off.
     pub(crate) fn allows_handoff_to(
         &self,
         requirements: &HandoffRequirements,
@@ -197,7 +198,7 @@ impl Lease {
     }
 
     /// The fencing tokens for the next guard and those after it. The outer `None` means that the
-    /// tokens are used up, and the inner one that the store has no tokens.
+    /// tokens are used up, and the inner `None` means that the store has no tokens.
     fn next_fencing(&self) -> Option<Option<FencingRange>> {
         let Some(range) = self.fencing else {
             return Some(None);
@@ -230,7 +231,7 @@ impl Lease {
     /// Accepts the offer, and returns the lease for a new guard with `options` and `linger`, whose
     /// hold starts `now`. Returns `None` if the offer has ended, or the deadline has been reached.
     ///
-    /// The new lease is not scheduled yet. The caller must pass the returned call to
+    /// The new lease is not scheduled yet. The caller must pass the returned `InFlightCall` to
     /// [`activate`](Self::activate).
     pub(crate) fn accept(
         &self,
@@ -272,8 +273,8 @@ impl Lease {
     /// renewal.
     ///
     /// Usually two thirds of the ttl are enough, which is what a guard has left just before a
-    /// regular renewal. If the next holder does not renew, or leaves the lock to expire, it needs
-    /// the full validity of a new grant.
+    /// regular renewal. If the next holder does not renew, or leaves the lock to expire, that
+    /// holder needs the full validity of a new grant.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();

@@ -30,7 +30,7 @@ struct KeepCall {
 
 /// The job that makes the entry of a closed lease expire at the end of the period.
 struct KeepEntry {
-    /// Blocks the next local waiter until the store has responded.
+    /// Blocks the next local waiter until the store has responded to the update.
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
     /// The end of the period.

@@ -94,11 +94,12 @@ pub(crate) struct Lease {
     key: LockKey,
     owner: Owner,
     /// The fencing tokens of the grant. The first one belongs to this lease's guard, and each
-    /// hand-off uses the next one.
+    /// hand-off uses the next token.
     fencing: Option<FencingRange>,
     chain: HandoffChain,
-    /// Notified when the lease ends, when its deadline moves earlier, and when an awaited update
-    /// permit may be available. It is allocated when the first task waits.
+    /// Notified when the lease ends, when its deadline moves earlier, and when the update permit
+    /// may be available for a task that waits for it. The `Notify` is allocated when the first task
+    /// waits.
     changed: OnceLock<Arc<Notify>>,
 }
 

@@ -69,8 +69,8 @@ impl Lease {
             });
         if !was_closed {
             // Waiters take over the head position once the holder's deadline has passed. Lower the
-            // deadline, so that a release that hangs blocks them only until it should have timed
-            // out.
+            // deadline, so that a release that hangs blocks them only until the release should have
+            // timed out.
             let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
             state.validity.lower_deadline(now.after(timeout));
         }
@@ -208,8 +208,9 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// The task drops `successor` when its first request ends. It keeps the lease alive until then,
-    /// because waiters immediately take over the head position of a lease that no longer exists.
+    /// The task drops `successor` when its first request ends. The task keeps the lease alive until
+    /// then, because waiters immediately take over the head position of a lease that no longer
+    /// exists.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,
@@ -228,7 +229,8 @@ impl Lease {
     }
 
     /// Ends the lease for a hand-over, and leaves the entry to the process that resumes it. Returns
-    /// the remaining time. While the outcome of a request is unknown, it fails and changes nothing.
+    /// the remaining time. While the outcome of a request is unknown, this method fails and changes
+    /// nothing.
     pub(crate) async fn detach(self: &Arc<Self>) -> Result<Duration, LockError> {
         let _permit = self.begin_update(self.options.op_timeout()).await?;
         let mut state = self.state();

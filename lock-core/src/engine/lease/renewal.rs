@@ -29,8 +29,8 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
 
-/// The renewal interval is divided into this many parts. A lease waits for a random number of
-/// them between two renewals, so that leases that were renewed together drift apart.
+/// The renewal interval is divided into this many parts. A lease waits for a random number of these
+/// parts between two renewals, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
 /// Jitter: a renewal comes after 95 to 100 % of the interval.
@@ -182,8 +182,8 @@ impl Lease {
         self.options.renewal_timeout(ttl)
     }
 
-    /// Whether a renewal is allowed and can extend the deadline. If the holder is stuck, its next
-    /// checkpoint restarts the renewals.
+    /// Whether a renewal is allowed and can extend the deadline. If the holder has reported no
+    /// progress for too long, its next checkpoint restarts the renewals.
     fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
         state.ended.is_none()
             && !state.awaits_holder
@@ -231,11 +231,11 @@ impl Lease {
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
             // Usually `plan_renewal` has already scheduled the next renewal. But if the old
-            // deadline was earlier than that, it scheduled only a check at the deadline. Such a
-            // slot has no slack.
+            // deadline came before that renewal, `plan_renewal` scheduled only a check at the
+            // deadline. The slot of such a check can be recognized because it has no slack.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-                // Leave a gap. If each response takes a whole interval, back-to-back renewals would
-                // otherwise starve the updates.
+                // Leave a gap before the next renewal. If each response takes a whole interval,
+                // back-to-back renewals would otherwise starve the updates.
                 let gap = self.min_retry_pause(&state);
                 self.schedule_renewal_after(&mut state, now, gap);
             }

@@ -96,8 +96,9 @@ pub(super) struct Renewer {
 }
 
 impl Renewer {
-    /// Queues an update for the next call of the lease's merged renewals. The caller must have the
-    /// lease's update permit, and run on the runtime of the schedule's task.
+    /// Queues an update for the next backend call of the renewer that sends this lease's merged
+    /// renewals. The caller must have the lease's update permit, and run on the runtime of the
+    /// schedule's task.
     pub(super) fn queue_update(
         lease: &Arc<Lease>,
         update: Update,
@@ -110,8 +111,8 @@ impl Renewer {
         response
     }
 
-    /// Starts a renewer for `queued`. With a `class`, the requests wait for the running renewer of
-    /// that class instead, if there is one.
+    /// Starts a renewer for `queued`. With a timeout `class`, the requests wait for the running
+    /// renewer of that class instead, if there is one.
     fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
@@ -228,9 +229,10 @@ impl Renewer {
 /// trips. With high latency, that can take longer than the lease has left, although the
 /// application's runtime has an open connection. So the retry also uses that connection.
 ///
-/// A failure within a sixteenth of the timeout is a rejection. An unknown outcome near the timeout
-/// means an unresponsive connection, which the backend replaces. An earlier unknown outcome counts,
-/// because a quorum reports one if only some of its members have a connection.
+/// A failure within a sixteenth of the timeout is a rejection. An unknown outcome after half of the
+/// timeout means an unresponsive connection, which the backend replaces. An unknown outcome between
+/// these two times counts as a missing connection, because a quorum reports an unknown outcome if
+/// only some of its members have a connection.
 fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Duration) -> bool {
     match outcome {
         Outcome::Answered(_) => false,

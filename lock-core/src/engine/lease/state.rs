@@ -2,8 +2,9 @@
 //!
 //! The holder, the schedule's task, the tasks that send requests and the lock's waiters all access
 //! a lease, from any thread. Each decision is made while holding the mutex, so that it sees a
-//! consistent view of the deadline, the end and the request in flight. Wakers and log subscribers
-//! are application code, and run only after the mutex is unlocked: see [`StateGuard`].
+//! consistent view of the deadline, whether the lease has ended, and the request in flight. Wakers
+//! and log subscribers are application code, and run only after the mutex is unlocked: see
+//! [`StateGuard`].
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -59,12 +60,13 @@ pub(super) enum NextRenewal {
 /// How the next automatic renewal is sent. Some failures make the retry take another route.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// In a batch, from the runtime of the schedule's task.
+    /// The renewal is sent in a batch, from the runtime of the schedule's task.
     Usual,
-    /// In a call of its own. The backend has panicked, perhaps because of another lock in the
-    /// batch.
+    /// The renewal is sent in a backend call of its own. The backend has panicked, perhaps because
+    /// of another lock in the batch.
     Alone,
-    /// From the application's runtime as well, because the renewal thread has no connection yet.
+    /// The renewal is sent from the application's runtime as well, because the renewal thread has
+    /// no connection yet.
     Application,
 }
 
@@ -125,7 +127,7 @@ impl<'a> StateGuard<'a> {
         }
     }
 
-    /// Records that no renewal is due, so that updates no longer have to wait for one.
+    /// Records that no renewal is due, so that updates no longer have to wait for a renewal.
     pub(super) fn clear_renewal(&mut self) {
         self.renewal = NextRenewal::Scheduled;
         self.notify_updates();

@@ -190,7 +190,8 @@ impl Lease {
     /// Sends `update` until the store responds, an error is permanent, or the time is up.
     pub(super) async fn send_update(self: &Arc<Self>, update: Update) -> Result<(), LockError> {
         let _call = self.store().call();
-        // A sixteenth of the timeout, so that several retries fit into one call of `extend`.
+        // The delay between retries is a sixteenth of the timeout, so that several retries fit into
+        // one call of `extend`.
         let pause = RETRY_PAUSE.max(divide(update.timeout, 16));
         let mut unknown = None;
         loop {
@@ -199,10 +200,10 @@ impl Lease {
             };
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
-            // If an earlier request had an unknown outcome, report that instead of the last error:
-            // that request may have been applied. Only a real loss takes precedence. A missing
-            // entry after `update.end` is not one, because the earlier request may have made the
-            // entry expire as intended.
+            // If an earlier request had an unknown outcome, report the unknown outcome instead of
+            // the last error: that request may have been applied. Only a real loss takes
+            // precedence. A missing entry after `update.end` is not a real loss, because the
+            // earlier request may have made the entry expire as intended.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -274,7 +275,8 @@ impl Lease {
             return Err(self.lost(reason));
         }
         outcome.into_result(&self.key)?;
-        // A small extension must not postpone the renewal, which gives the entry its whole ttl.
+        // An extension to less than the ttl must not postpone the next automatic renewal, which
+        // gives the entry its whole ttl.
         if update.how == Renew::Exactly || ttl >= self.options.ttl() {
             self.schedule_renewal(&mut state, now);
         }

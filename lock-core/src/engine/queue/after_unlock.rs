@@ -1,4 +1,5 @@
-//! The part of a transition that must not run while the queue's shard is locked.
+//! The work of a wait queue's state transition that must not run while the queue's *shard* is
+//! locked. A shard is a set of wait queues behind one mutex.
 //!
 //! Wakers and destructors run code of the application or of a backend. That code may use the same
 //! lock again, which would deadlock on the shard's mutex. So a transition returns this work, and
@@ -12,10 +13,10 @@ use crate::telemetry::catch_panic;
 
 /// The work that a transition leaves for after the shard is unlocked: waking tasks, and dropping
 /// wakers, queues and subscriptions. Each of these can run code that locks the shard again.
-#[must_use = "the next waiter is not woken otherwise"]
+#[must_use = "the next waiter is woken only if `run` is called"]
 pub(crate) struct AfterUnlock<H> {
     wake: Option<Waker>,
-    /// The waiters that may join a group.
+    /// The wakers of the waiters that may join the group that shares the head position.
     joining: Vec<Waker>,
     _dropped: (
         Option<Waker>,
@@ -33,7 +34,8 @@ impl<H> AfterUnlock<H> {
         }
     }
 
-    /// Wakes waiters that may join a group.
+    /// Returns the work of waking the waiters that may join the group that shares the head
+    /// position.
     pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
         Self {
             joining,

@@ -33,7 +33,7 @@ impl HeadGroup {
         self.members.len()
     }
 
-    /// Adds a member, or replaces its heartbeat.
+    /// Adds a member, or replaces the heartbeat of an existing member.
     pub(super) fn insert(&mut self, rank: u64, heartbeat: Heartbeat) {
         self.remove(rank);
         self.members.push((rank, heartbeat));

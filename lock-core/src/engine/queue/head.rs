@@ -43,7 +43,7 @@ pub(crate) struct HeadPosition<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
     /// The queue's generation when the position was taken. It is zero after the position was given
-    /// away, and for a detached head.
+    /// away, and for a detached head, which belongs to no queue.
     generation: u64,
 }
 
@@ -118,8 +118,8 @@ impl<H: Holding> QueueHead<H> {
         true
     }
 
-    /// Whether the head must check, before its first attempt, if a waiter of another process has
-    /// claimed the next turn.
+    /// Whether the head must check, before its first attempt, if a waiter of another process has a
+    /// claim on the lock: see `engine/acquire/claim.rs`.
     pub(crate) fn is_claim_check_due(&self, now: Moment) -> bool {
         let position = &self.position;
         if self.is_member {
@@ -130,7 +130,7 @@ impl<H: Holding> QueueHead<H> {
             .is_claim_check_due(&position.key, position.generation, now)
     }
 
-    /// Schedules the next check for a claim, after one that took `round_trip`.
+    /// Schedules the next check for a claim, after a check that took `round_trip`.
     pub(crate) fn reset_claim_timer(&self, round_trip: Duration) {
         let now = Moment::now();
         let position = &self.position;
@@ -165,7 +165,7 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// Whether the queue has a next waiter whose requirements satisfy `predicate`. The first call
-    /// on the head of a new queue assumes that there is none, which saves locking the shard.
+    /// on the head of a new queue assumes that there is no waiter, which saves locking the shard.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -195,7 +195,7 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// Passes the subscription and the place in the store's queue to the next waiter, or drops them
-    /// if there is none.
+    /// if there is no waiter.
     fn leave_session(&mut self) {
         let Some(session) = self.session.take() else {
             return;
@@ -325,7 +325,9 @@ impl<H: Holding> HeadPosition<H> {
             return;
         }
         catch_panic(|| {
-            // Without wake-ups, other processes would not notice a short pause.
+            // The next head may pause briefly so that other processes can get the lock. That helps
+            // only if the store sends wake-ups, because otherwise they would not notice a short
+            // pause.
             let may_pause = self.queues.has_wakeups && !self.queues.is_in_order();
             let after = {
                 let mut shard = self.shard();

@@ -56,10 +56,10 @@
 //! - a holder whose deadline has passed, or whose release gets no response in time;
 //! - a head that gets no wake-ups, and sleeps for more than twice the waiter's longest retry delay.
 //!
-//! The first waiter may take over immediately. The others wait one more offer timeout each time the
-//! number of waiters ahead of them doubles, so that the waiters that are being polled keep their
-//! order. A waiter that was overtaken is marked as *skipped*: it keeps its rank, but active waiters
-//! get the offers until it is polled again. All other waiters are *active*.
+//! The first waiter may take over immediately. The other waiters wait longer: one more offer
+//! timeout for each doubling of the number of waiters ahead of them. So the waiters that are being
+//! polled keep their order. A waiter that was overtaken is marked as *skipped*: it keeps its rank,
+//! but active waiters get the offers until it is polled again. All other waiters are *active*.
 //!
 //! # What the next head inherits
 //!
@@ -72,7 +72,7 @@
 //!
 //! - for a few milliseconds, so that other processes can get the lock: see
 //!   `fairness/hold_streak.rs`;
-//! - while a waiter of another process has claimed the next turn: see `fairness/claim_check.rs`.
+//! - while a waiter of another process has a claim on the lock: see `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -214,7 +214,8 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The offered lease has expired. Otherwise `local_holder` would have found it.
+                // If the offer includes a lease, that lease has expired. Otherwise `local_holder`
+                // would have found it.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -236,8 +237,8 @@ impl<H: Holding> WaitQueues<H> {
     ///
     /// # Errors
     ///
-    /// Fails if a task of this process holds the lock exclusively, or if its release is still in
-    /// flight.
+    /// Fails if a task of this process holds the lock exclusively, or if that task's release is
+    /// still in flight.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -314,8 +315,8 @@ impl<H: Holding> WaitQueues<H> {
         Entered::Waiter(waiter)
     }
 
-    /// Whether a lease has the head position of `generation`, and no waiter. If so, the next waiter
-    /// calls [`Holding::waiter_arrived`].
+    /// Whether a lease has the head position of `generation`, and its queue has no waiter. If so,
+    /// the next waiter to arrive calls [`Holding::waiter_arrived`].
     pub(crate) fn is_held_without_waiters(&self, key: &LockKey, generation: u64) -> bool {
         let mut shard = self.shard(key);
         let queue = shard.current(key, generation);

@@ -181,9 +181,10 @@ impl<H: Holding> Shard<H> {
         Removal::Done(after.with_waker(removed.and_then(|waiter| waiter.waker)))
     }
 
-    /// Lets the caller take over a head position that was `overdue` for this long in `generation`.
-    /// Returns `None` if the queue has changed since, or if waiters ahead of the caller still have
-    /// time to take the position. A caller that has not waited has no `rank`.
+    /// Lets the caller take over a head position that the caller saw in `generation`, late by the
+    /// time `overdue`. Returns `None` if the queue has changed since, or if waiters ahead of the
+    /// caller still have time to take the position. `rank` is `None` for a caller that is not a
+    /// waiter in the queue.
     pub(super) fn overtake(
         &mut self,
         key: &LockKey,

@@ -41,8 +41,8 @@ pub(super) enum Lateness {
 }
 
 impl<H> WaitQueue<H> {
-    /// The queue as the waiter with this rank sees it. A caller that has not waited has no rank,
-    /// and is behind all waiters.
+    /// Returns a snapshot of the queue for the waiter at `rank`. A caller that is not in the queue
+    /// passes `None`, and counts as behind all waiters.
     pub(super) fn snapshot(&self, rank: Option<u64>) -> QueueSnapshot<H> {
         let (position, offered_to_skipped) = match &self.state {
             QueueState::Acquiring(heartbeat) => (Position::Acquiring(Some(*heartbeat)), false),

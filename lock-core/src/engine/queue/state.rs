@@ -25,8 +25,8 @@ pub(super) struct WaitQueue<H> {
     /// How long this process has had the lock. `None` until a holder releases the lock in the store
     /// while the queue has waiters.
     streak: Option<Box<HoldStreak>>,
-    /// When to check for another process's claim. `None` until a head that may wait first asks
-    /// whether a check is due.
+    /// When to check for another process's claim. The timer is `None` until a queue head asks for
+    /// the first time whether a check is due.
     pub(super) claim_timer: Option<ClaimTimer>,
 }
 
@@ -47,7 +47,7 @@ pub(super) struct Offer<H> {
 /// The values that a task receives from the queue when it becomes the head.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
-    /// Whether the head is a member of a group.
+    /// Whether the head is a member of a group that shares the head position.
     pub(super) is_member: bool,
     /// The wakers of further waiters that may join the group. The new head wakes them.
     pub(super) joining: Vec<Waker>,
@@ -78,7 +78,8 @@ impl<H: Holding> WaitQueue<H> {
         !self.waiters.is_empty()
     }
 
-    /// The holder, if no task waits for it. It must be dropped after the shard is unlocked.
+    /// The holder's lease, if the queue has no waiters. The returned lease must be dropped after
+    /// the shard is unlocked.
     pub(super) fn holder_without_waiters(&self) -> Option<Arc<H>> {
         match &self.state {
             QueueState::Held(lease) if !self.has_waiters() => lease.upgrade(),
@@ -150,8 +151,8 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Makes the waiter at `rank` the head. Without a rank, the head is a caller that has not
-    /// waited.
+    /// Makes the waiter at `rank` the head. If `rank` is `None`, the new head is a caller that was
+    /// not in the queue.
     pub(super) fn promote(
         &mut self,
         generation: u64,

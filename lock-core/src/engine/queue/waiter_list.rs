@@ -43,7 +43,7 @@ impl Waiters {
         self.0.iter().flat_map(|list| &list.waiters)
     }
 
-    /// Keeps the session of the last head for the next one, and returns the session that it
+    /// Keeps the `StoreSession` of the last head for the next head, and returns the session that it
     /// replaces.
     pub(super) fn keep_session(
         &mut self,

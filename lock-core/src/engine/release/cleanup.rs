@@ -61,7 +61,8 @@ struct BackgroundRelease<T> {
     timeouts: Timeouts,
     /// The latest time at which the entry expires if no release reaches the store.
     latest_expiry: Deadline,
-    /// The request that creates the entry may still be in transit, so one release is not enough.
+    /// Whether the request that creates the entry may still be in transit, so one release is not
+    /// enough.
     may_appear_later: bool,
     /// A value that is kept alive until the first release gets a response or fails.
     until_response: Option<T>,
@@ -155,8 +156,8 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     }
 
     /// Starts the release immediately, for an attempt that `took` this long. The receiver resolves
-    /// when the first release gets a response or fails. Its result is always an error, and has no
-    /// meaning.
+    /// when the first release gets a response or fails. The receiver always yields an error, which
+    /// has no meaning.
     pub(crate) fn start(mut self, took: Duration) -> oneshot::Receiver<()> {
         let (first_done, first) = oneshot::channel();
         self.spawn(Some(first_done), took);
@@ -227,8 +228,8 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 }
 
 impl<T: Send + Sync> BackgroundRelease<T> {
-    /// Keeps releasing the owner of an attempt that got no response, in case its entry appears
-    /// late. `last` is the result of the first release.
+    /// Keeps sending releases for an attempt that got no response, in case its entry appears late.
+    /// `last` is the result of the first release.
     async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
         let store = Arc::clone(&self.store);
         let mut pause = self.timeouts.usual;
@@ -326,9 +327,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         // The attempt may have failed because the store is overloaded. Its release must not add to
         // the overload.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait, and count a timeout as a failed release. The task then notices when
-            // its attempt has dropped out of `AbandonedAttempts`, which bounds the number of these
-            // tasks in a long outage.
+            // Limit the wait for a request permit, and count a timeout as a failed release. The
+            // task then notices when its attempt has dropped out of `AbandonedAttempts`, which
+            // bounds the number of these tasks in a long outage.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

@@ -92,8 +92,9 @@ impl ReleasePermit<'_> {
                 break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
-            // No newer release has completed since the last check, or a later one has overtaken
-            // this one. Either way, this release is not just waiting in line at the store.
+            // Either no newer release has got a response since the last check, or a release that
+            // started later has overtaken this release. Either way, this release is not just
+            // waiting in line at the store.
             if now == before || now > number {
                 drop(self.permit);
                 break release.await;

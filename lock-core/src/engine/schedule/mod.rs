@@ -68,7 +68,8 @@ pub(crate) struct Schedule<T: Scheduled> {
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Wakes the task and its standby when a new item is due before their next wake-up.
+    /// Wakes the schedule's task and its `StandBy` task when a new item is due before their next
+    /// wake-up.
     earlier: watch::Sender<()>,
 }
 
@@ -87,9 +88,11 @@ struct Entries<T> {
 /// The task that serves a schedule.
 struct RunningTask {
     number: NonZeroU32,
-    /// `None` if it runs on the application's runtime.
+    /// The renewal thread on which the task runs, or `None` if the task runs on the application's
+    /// runtime.
     thread: Option<ThreadUser>,
-    /// Dropping it ends the task that watches for the shutdown of the application's runtime.
+    /// Dropping this sender ends the task that watches for the shutdown of the application's
+    /// runtime.
     watcher: Option<oneshot::Sender<()>>,
 }
 
@@ -175,7 +178,8 @@ impl<T> Entries<T> {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// With `may_use_library_thread`, the items may be handled on the renewal thread.
+    /// Creates an empty schedule for `runtime`. With `may_use_library_thread`, the items may be
+    /// handled on the renewal thread.
     pub(crate) fn new(runtime: Handle, may_use_library_thread: bool) -> Arc<Self> {
         let spawner = Spawner::new(runtime, may_use_library_thread);
         Arc::new(Self {
@@ -209,18 +213,19 @@ impl<T: Scheduled> Schedule<T> {
         entries.task.is_none() && !entries.items.is_empty()
     }
 
-    /// The renewal thread, if the items are handled there and the caller has the same clock.
+    /// The renewal thread, if the items are handled there and the caller uses real time, as that
+    /// thread does.
     pub(crate) fn thread(&self) -> Option<ThreadUser> {
         let thread = self.entries().task.as_ref()?.thread.clone();
         thread.filter(|_| !clock::is_virtual())
     }
 
-    /// The background releases of the same runtime.
+    /// The limiter for the background releases on this schedule's runtime.
     pub(crate) fn releases(&self) -> &Arc<ReleaseLimiter> {
         &self.releases
     }
 
-    /// Generates the owners for attempts on the same runtime.
+    /// The source of new owners for the attempts on this schedule's runtime.
     pub(crate) fn owners(&self) -> &OwnerSource {
         &self.owners
     }
@@ -261,7 +266,8 @@ impl<T: Scheduled> Schedule<T> {
 
     pub(crate) fn remove(&self, slot: ScheduleSlot) {
         let removed = self.entries().items.remove(&slot);
-        // Dropped after the mutex is unlocked, because this may be the last reference to the item.
+        // Drop the item after the mutex is unlocked, because this may be the last reference to the
+        // item.
         drop(removed);
     }
 
@@ -276,8 +282,9 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // Apply the same limit as the task will when it wakes up. The standby reads this value,
-            // and must not sleep longer than the task.
+            // Limit `next_check` to `IDLE_INTERVAL` from now, as the schedule's task will when it
+            // wakes up. The `StandBy` task reads `next_check`, and must not sleep longer than the
+            // task.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);
@@ -302,7 +309,8 @@ impl<T: Scheduled> Schedule<T> {
         } else if items.is_empty() && entries.next_check.is_none() {
             entries.task = None;
         }
-        // Count the call before unlocking, so that a shutdown sees either the items or the call.
+        // Count a call as in flight before unlocking, so that a shutdown sees either the items in
+        // the schedule or that call.
         let first = items.values().next();
         let due = DueBatch {
             call: first.map(|item| item.store().owned_call()),

@@ -34,8 +34,8 @@ impl<T: Scheduled> Schedule<T> {
             self.runtime().spawn(boxed(task.run()));
             return;
         };
-        // Spawn the task from here, and not from the standby, because the application may block its
-        // runtime before the standby first runs.
+        // Spawn the schedule's task from here, and not from the `StandBy` task, because the
+        // application may block its runtime before the standby first runs.
         let task = thread.runtime.spawn(boxed(task.run()));
         // Only a current-thread runtime can pause its clock, so other runtimes need no standby.
         if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
@@ -130,7 +130,8 @@ impl<T: Scheduled> StandBy<T> {
         }
     }
 
-    /// Returns a task that replaces the one on the thread, if that still serves the schedule.
+    /// Returns a task that replaces the task on the renewal thread, if the old task still serves
+    /// the schedule.
     fn take_over(&self) -> Option<TaskGuard<T>> {
         let mut entries = self.schedule.entries();
         entries.may_use_library_thread = false;

@@ -59,14 +59,15 @@ impl InFlight {
         }
     }
 
-    /// Rejects new attempts, and then runs `release_scheduled`.
+    /// Rejects new attempts, and then runs `release_scheduled`, which releases the leases in the
+    /// schedules.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.state.fetch_or(CLOSED, SeqCst);
         catch_panic(|| self.closing.notify_waiters());
         release_scheduled();
     }
 
-    /// Closes, and waits until no call is in flight.
+    /// Rejects new attempts, runs `release_scheduled`, and waits until no call is in flight.
     pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
         self.close(release_scheduled);
         self.idle().await;
@@ -101,8 +102,9 @@ impl<C: AsRef<InFlight>> Call<C> {
         (call, remove())
     }
 
-    /// Runs `insert`, which puts a lease into a schedule, and may take it out first. Then runs
-    /// `release` if a shutdown has begun, because that shutdown may have missed the lease.
+    /// Runs `insert`, which puts a lease into a schedule, and may first remove the lease from its
+    /// old slot. Then runs `release` if a shutdown has begun, because that shutdown may have missed
+    /// the lease.
     pub(crate) fn reschedule<T>(&self, insert: impl FnOnce() -> T, release: impl FnOnce()) -> T {
         let output = insert();
         if self.0.as_ref().is_closed() {
@@ -111,7 +113,7 @@ impl<C: AsRef<InFlight>> Call<C> {
         output
     }
 
-    /// The value with which the call was created.
+    /// Returns the `counter` with which this guard was created.
     pub(crate) fn get(&self) -> &C {
         &self.0
     }

@@ -20,7 +20,8 @@
 //!
 //! `model.rs` checks these functions with loom, and fails if two of their steps are swapped.
 
-// `in_flight.rs` takes these two types from its parent module, so that the model can replace them.
+// `in_flight.rs` takes `AtomicUsize` and `Notify` from its parent module, so that the model can
+// replace them.
 use std::sync::atomic::AtomicUsize;
 
 use tokio::sync::Notify;

@@ -174,7 +174,8 @@ impl Validity {
     }
 
     /// Returns a copy for the next user of the same entry, whose deadline can be extended again.
-    /// Another guard may get it only if the lease was [settled](Self::is_settled) when it ended.
+    /// Another guard may get the copy only if the lease was [settled](Self::is_settled) when it
+    /// ended.
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
@@ -197,7 +198,7 @@ impl Validity {
         Duration::from_nanos(self.ttl)
     }
 
-    /// The time since that request was sent.
+    /// The time since the request that determines `ttl` was sent.
     pub(super) fn age(&self, now: Moment) -> Duration {
         self.since.until(&now)
     }
