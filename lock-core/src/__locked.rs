@@ -147,7 +147,7 @@ pub fn returns<R: LockedResult>() -> Returns<R> {
     }
 }
 
-/// How to return from a function of this return type.
+/// Inspects and builds the return value `R` of a `#[locked]` function.
 #[derive(Debug)]
 pub struct Returns<R> {
     failed: fn(&R) -> bool,
@@ -165,7 +165,9 @@ impl<R> Returns<R> {
         outcome.as_ref().is_ok_and(self.failed)
     }
 
-    /// The return value of a function after its body and its lock have ended.
+    /// Builds the function's return value from the `outcome` of its body and the result of
+    /// releasing or keeping the lock (`finished`). A `LockError` in either replaces the body's
+    /// output.
     pub fn output(&self, outcome: Result<R, LockError>, finished: Result<(), LockError>) -> R {
         let output = outcome.and_then(|output| finished.map(|()| output));
         output.unwrap_or_else(self.refused)

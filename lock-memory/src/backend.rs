@@ -109,7 +109,8 @@ impl MemoryBackend {
     /// released.
     ///
     /// Dropping a guard releases its lock in the background, so await `release` or sleep briefly
-    /// first. The notes and the history of a job with `once_per` count as locks, for up to 62 days.
+    /// first. The entries that record the runs and the history of a job with `once_per` count as
+    /// locks, for up to 62 days.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0

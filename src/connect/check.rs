@@ -91,7 +91,7 @@ async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Find
     if !findings.iter().any(Finding::is_failure)
         && let Err(error) = within(TTL, try_note(&**member, key)).await
     {
-        let text = format!("locks work, but the notes of `once_per` do not: {error}");
+        let text = format!("locks work, but `once_per` cannot record a success: {error}");
         let advice = match error.kind() {
             BackendErrorKind::Permanent => {
                 "give the user its permissions on all keys of the prefix"

@@ -173,8 +173,8 @@ impl Connector {
     /// Generates fencing tokens without the server's clock, on stores whose server may deny access
     /// to its time. Other stores ignore this setting.
     ///
-    /// **Warning:** If the server loses its data, tokens restart at 1. All processes that share
-    /// locks must use this, or none.
+    /// **Warning:** If the server loses its data, tokens restart at 1. Either all processes that
+    /// share locks must use this setting, or none of them.
     pub const fn without_server_clock(mut self) -> Self {
         self.settings.without_server_clock = true;
         self

@@ -6,8 +6,9 @@
 //!
 //! # Return 409 while a payment is in progress
 //!
-//! `Retry-After` is the usual duration of this route's work, and at most `holder.remaining`. Do not
-//! use `remaining` alone: it says when the lock expires if its holder dies, which is up to 30 s.
+//! Set `Retry-After` to the usual duration of this route's work, and to at most `holder.remaining`.
+//! Do not use `remaining` alone: it says when the lock expires if its holder dies, which is up to
+//! 30 s.
 //!
 //! [One whole service](crate::guide::service#what-each-part-leaves-to-you) explains what `charge`
 //! must do, and why the program calls [`Locks::drain`](crate::Locks::drain).
@@ -28,7 +29,7 @@
 //!
 //! With `wait = "0s"` and `on_busy = "skip"`, the attribute `#[locked]` (feature `macros`) returns
 //! `Ok(None)` immediately if another process holds the lock. With a longer wait, the function runs
-//! after the other one.
+//! after the other process has released the lock.
 //!
 //! ```
 //! # #[cfg(feature = "macros")]
@@ -117,11 +118,11 @@
 //! Each shard is a lock, so it never has two workers. Two
 //! [shared locks](crate::guide::read_write_locks) balance the shards without a coordinator:
 //!
-//! - Each worker holds `members`. The number of its holders is the number of live workers, and a
-//!   worker keeps at most its share of the shards, rounded up.
-//! - A worker that has less than its share, rounded down, holds `hungry`. Meanwhile the others keep
-//!   only that smaller share. Without this rule, 16 shards on 7 workers could stay at
-//!   3, 3, 3, 3, 3, 1 and 0.
+//! - Each worker holds the shared lock `members`. The number of its holders is the number of live
+//!   workers, and a worker keeps at most its share of the shards, rounded up.
+//! - A worker that has less than its share, rounded down, holds the shared lock `hungry`. Meanwhile
+//!   the other workers round their own shares down too. Without this rule, 16 shards on 7 workers
+//!   could stay at 3, 3, 3, 3, 3, 1 and 0.
 //!
 //! A new worker gets its shards within a few rounds. The shards of a dead worker move after the
 //! ttl. In each round, a worker reads two locks, and may make an attempt for each shard.

@@ -281,8 +281,9 @@ impl LockGuard {
     }
 
     /// Stops renewing, and keeps the lock until its ttl expires, regardless of the [`GuardPolicy`].
-    /// No caller gets the lock earlier, not even a waiter of this process. Directly after
-    /// `try_acquire`, this is a simple rate limit, but later work has no guard and can overlap.
+    /// No caller gets the lock earlier, not even a waiter of this process. Calling it directly
+    /// after `try_acquire` gives a simple rate limit. However, no guard protects the work that
+    /// follows, so it can overlap with the next holder's work.
     ///
     /// The ttl counts from the last renewal. For work that runs once per period, use
     /// [`keep_for`](Self::keep_for), which counts from the grant.

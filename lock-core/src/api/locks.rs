@@ -275,7 +275,7 @@ impl Locks {
 
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
     /// those of this `Locks`, and the prefix is that of the ticket. Takes at most two operation
-    /// timeouts, or four if the ticket's text ends with a line end.
+    /// timeouts, or four if the ticket's text ends with a newline.
     ///
     /// # Errors
     ///
@@ -326,16 +326,16 @@ impl Locks {
     /// that no lock stays busy until its ttl expires.
     ///
     /// 1. New calls and current waiters get [`LockError::Closed`]. Each waiter sends one request to
-    ///    leave the store's queue. Its outcome does not affect the result, because a place in that
-    ///    queue expires within seconds.
+    ///    leave the store's queue. The outcome of that request does not affect the return value,
+    ///    because a place in that queue expires within seconds.
     /// 2. Every guard loses its lock, with the reason
     ///    [`ShutDown`](crate::LossReason::ShutDown), and all locks are released. The log and the
     ///    metrics count them as released, not as lost.
     /// 3. The call waits up to 5 s for all requests in flight. It returns whether all of them
     ///    completed. A job with `once_per` that has succeeded is recorded before its lock is
-    ///    released. If that fails, or if its body does not reach an await point within 0.5 s, the
-    ///    result is `false`. It is also `false` while the note that records an earlier success has
-    ///    yet to be written or extended.
+    ///    released. If the recording fails, or if the job's body does not reach an await point
+    ///    within 0.5 s, the result is `false`. It is also `false` while the store entry that
+    ///    records an earlier success has yet to be written or extended.
     ///
     /// To let the work of [`LockGuard::spawn`] finish, call [`drain`](Self::drain) first.
     ///
@@ -371,8 +371,8 @@ impl Locks {
         is_done && !self.__has_unrecorded_job()
     }
 
-    /// For the CLI: whether a job has succeeded but may run again, because the note that records
-    /// the success has not been written or extended.
+    /// For the CLI: whether a job has succeeded but may run again, because the store entry that
+    /// records the success has not been written or extended.
     #[doc(hidden)]
     #[must_use]
     pub fn __has_unrecorded_job(&self) -> bool {

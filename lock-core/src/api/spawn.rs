@@ -99,7 +99,7 @@ impl Locks {
     /// Waits up to `limit` for all work of [`LockGuard::spawn`] to finish, and returns whether it
     /// did. This covers the work under the locks of this `Locks` and of its clones.
     ///
-    /// It also waits for each running body of `OncePer::spawn` and for the note that records the
+    /// It also waits for each running body of `OncePer::spawn` and for the write that records the
     /// run, but never for an idle job. Stop the jobs first, or one of them can begin a run after
     /// this call.
     ///

@@ -62,12 +62,13 @@ pub struct Capabilities {
     /// slow request would delay the renewals of all other locks.
     pub merged_renewals: bool,
     /// A client considers an entry expired only after it has watched the entry for its whole ttl,
-    /// because the store's timestamps are not used. A scheduled job then warns that its old notes
-    /// appear not to have expired.
+    /// because the store's timestamps are not used. A scheduled job then warns that the entries
+    /// that record its earlier runs appear not to have expired.
     pub watched_expiry: bool,
     /// For a store with [`order`](Self::order): clients without wake-ups poll outside its queue. So
     /// that they do not starve, a process that keeps acquiring a lock checks once a second whether
-    /// one of them has claimed the next turn, as on a store without a queue.
+    /// such a client has written a *claim*, as on a store without a queue. A claim is a helper
+    /// entry with which a waiter asks to get the lock next.
     pub unqueued_waiters: bool,
 }
 

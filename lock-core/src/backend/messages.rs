@@ -27,8 +27,8 @@ pub struct AcquireRequest<'a> {
     /// For moving a lock to another process: the owner that loses the entry to the new one.
     pub from: Option<&'a Owner>,
     /// How many owners may hold the lock at the same time, this one included: 1 for an exclusive
-    /// lock, [`UNLIMITED`] for a reader. The smallest limit of all present holders and the new one
-    /// applies. More than 1 is sent only to a store with
+    /// lock, [`UNLIMITED`] for a reader. The smallest limit among the current holders and this
+    /// request applies. More than 1 is sent only to a store with
     /// [`Capabilities::shared`](super::Capabilities::shared) or
     /// [`Capabilities::counted`](super::Capabilities::counted). With `from`, the previous owner's
     /// limit is kept.
@@ -36,11 +36,11 @@ pub struct AcquireRequest<'a> {
     /// Whether the caller waits if the lock is busy. Only then may it get a place in the store's
     /// queue.
     pub waits: bool,
-    /// How long the caller may wait, for a store in which a place occupies a connection.
+    /// How long the caller may wait, for a store in which each queued waiter occupies a connection.
     pub wait_kind: WaitKind,
-    /// How long the store keeps the waiter's place, and its turn, without a further attempt. It is
-    /// 3 s, or up to 30 s for a high-latency waiter. For that, [`Busy::recheck`] is at most a
-    /// second.
+    /// How long the store keeps the waiter's place in the queue, even at its front, without a
+    /// further attempt. It is 3 s, or up to 30 s for a high-latency waiter. These times assume that
+    /// [`Busy::recheck`] is at most a second.
     pub max_silence: Duration,
     /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may delay
     /// its response for up to this long, and apply the attempt when the lock becomes free. It may
@@ -127,7 +127,8 @@ impl<'a> AcquireRequest<'a> {
         self
     }
 
-    /// The caller does not wait if the lock is busy, and gets no place in the store's queue.
+    /// Declares that the caller does not wait if the lock is busy, so it gets no place in the
+    /// store's queue.
     #[must_use]
     pub const fn without_waiting(mut self) -> Self {
         self.waits = false;
@@ -191,11 +192,12 @@ pub struct Busy {
     pub place: Option<Place>,
     /// The maximum time that the waiter should wait before it retries.
     pub recheck: Option<Duration>,
-    /// The wake-ups for `place` were active before the attempt. So the waiter subscribes without
-    /// another attempt, and receives the wake-ups since this one.
+    /// Whether the wake-ups for `place` were active before the attempt. If so, the waiter need not
+    /// repeat the attempt after it subscribes: it receives all wake-ups since this attempt.
     pub listening: bool,
     /// For a store without [`Capabilities::order`](super::Capabilities::order): this waiter is
-    /// nevertheless in a FIFO queue, so it needs no claim on the next turn.
+    /// nevertheless in a FIFO queue, so it need not write a *claim*, the helper entry with which an
+    /// overtaken waiter asks to get the lock next.
     pub is_queued: bool,
 }
 

@@ -1,5 +1,5 @@
 //! A wrapper that reports every call to a backend. Tracing and metrics of locks are features of
-//! this crate, and separate from it.
+//! this crate, and do not depend on this wrapper.
 
 use std::fmt;
 use std::sync::Arc;

@@ -22,7 +22,8 @@ use crate::types::fencing::MAX_TOKENS;
 /// the store wakes waiters but does not serve them in order, the process also pauses for a moment,
 /// so that others can try first. It does so when it has had the lock for [`within`](Self::within),
 /// or four times as long if it has seen no other holder within the last second. A waiter whose
-/// latency is too high to benefit from that pause claims its turn at the store instead.
+/// latency is too high to benefit from that pause instead writes a helper entry to the store, which
+/// asks other processes to let it go next.
 ///
 /// # Waiters that do not run
 ///

@@ -141,8 +141,8 @@ impl LockOptions {
     ///
     /// After a request has taken a second or more, the store counts as slow for five minutes.
     /// Requests that the library retries, such as the attempts of `acquire` and background
-    /// releases, then get a fifth of the ttl, at most 10 s. Waiters also take turns with their
-    /// attempts, so they may get a free lock later.
+    /// releases, then get a fifth of the ttl, at most 10 s. The library also limits how many
+    /// waiters send an attempt concurrently, so a waiter may get a free lock later.
     ///
     /// The timeouts of `try_acquire`, `status`, `extend`, `renew_for` and `release` do not adapt.
     /// Retry such a call if it times out. It can also fail with
@@ -192,8 +192,8 @@ impl LockOptions {
         self
     }
 
-    /// For `fencelock run`, which ends its job this long before the deadline: a failed renewal must
-    /// be retried before that time. At most half of the ttl counts.
+    /// For `fencelock run`, which ends its job `grace` before the deadline: a failed renewal must
+    /// be retried before that time. `grace` is capped at half of the ttl.
     #[doc(hidden)]
     #[must_use]
     pub const fn __with_grace(mut self, grace: Duration) -> Self {

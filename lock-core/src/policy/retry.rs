@@ -41,9 +41,10 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 ///   return the error at the end of their wait, or after two minutes of rejections if that is
 ///   sooner. A single call, such as `try_acquire`, returns it immediately.
 ///
-/// A rejection makes the client log in again, so a rotation may drop the old user, as Vault does.
-/// That causes at most ten logins a minute, or one a second while these logins fail. The client
-/// reads its credentials again for each new connection, or on MongoDB for each new client.
+/// A rejection makes the client log in again, so a credential rotation may delete the old user, as
+/// Vault does. Rejections cause at most ten logins a minute, or one a second while these logins
+/// fail. The client reads its credentials again for each new connection, or on MongoDB for each new
+/// client.
 ///
 /// Until a login has succeeded, a client can take a minute to notice a corrected setting. If the
 /// URL asks for TLS on a plaintext port of Redis or etcd, the failure is retried like an outage.

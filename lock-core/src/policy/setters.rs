@@ -1,7 +1,8 @@
 //! The setters of [`LockOptions`](crate::LockOptions) for `Locks` and `DistributedLock`, both async
 //! and blocking.
 
-/// Needs a method `map_options` that applies a function to the options.
+/// Generates the setters. The type needs a method `map_options` that applies a function to the
+/// options.
 macro_rules! option_setters {
     () => {
         /// How long a grant lasts without renewal: 10 ms to 24 h. Default: 30 s.

@@ -119,7 +119,7 @@ impl Member {
         self.check_backlog(MAX_BACKLOG)?;
         self.check_role(owner.key()).await?;
         if owner.is_released() {
-            return Err(BackendError::transient("the attempt has ended"));
+            return Err(BackendError::transient("not sent: the attempt has ended"));
         }
         let mut request = AcquireRequest::new(owner.key(), owner.owner(), ttl).without_tokens();
         request.waits = waiter.is_some();

@@ -1,5 +1,6 @@
-//! Owners with requests in flight that may still create an entry. A release can overtake such a
-//! request. The request detects that here, and then releases its entry itself.
+//! Tracks the owners with requests in flight that may still create an entry. A release can overtake
+//! such a request. The request then sees that its owner is marked as released, and releases the
+//! entry itself.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};

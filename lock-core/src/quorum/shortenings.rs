@@ -1,9 +1,10 @@
-//! Tracks the requests to shorten an entry to which one member has not responded.
+//! Tracks one member's unanswered *shortenings*: requests that can make an entry expire earlier.
 //!
 //! A majority is enough to shorten a lock, so the request to another member may arrive after the
-//! holder has extended the lock again. Its ttl may even count from the time at which it was sent.
-//! So until that member has responded to the shortening, it counts for no renewal that can raise
-//! the deadline. It counts only for another shortening with at most the same ttl, such as a retry.
+//! holder has extended the lock again. The ttl of that request may even count from the time at
+//! which it was sent. So until that member has responded to the shortening, its confirmation does
+//! not count towards a majority for any renewal that can raise the deadline. It counts only for
+//! another shortening with at most the same ttl, such as a retry.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -30,9 +30,10 @@ static START: LazyLock<std::time::Instant> = LazyLock::new(std::time::Instant::n
 ///
 /// # In a paused test
 ///
-/// Real time counts there too: a machine that stalls for a second uses up a second of each ttl.
+/// Real time also counts in a paused test: a machine that stalls for a second uses up a second of
+/// each ttl.
 ///
-/// With the feature `test-util`, which `lock-testkit` turns on, the second clock follows tokio's
+/// With the feature `test-util`, which `lock-testkit` turns on, the system's clock follows tokio's
 /// paused clock. All time of a paused test is then virtual, and its outcome does not depend on the
 /// machine. Use `suspend` to simulate a suspended system. Where tokio's clock is not paused, the
 /// feature changes nothing.

@@ -104,8 +104,8 @@ pub(crate) struct ThreadUser {
 /// its own runtimes, and after those have ended. A backend that has all of its connections there
 /// declares [`Capabilities::any_runtime`](crate::backend::Capabilities::any_runtime).
 ///
-/// The thread runs as long as there is such a value, and a little longer. All stores share it, so
-/// do not block it.
+/// The thread runs as long as a `SharedRuntime` exists, and a little longer. All stores share it,
+/// so do not block it.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;

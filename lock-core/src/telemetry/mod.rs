@@ -204,7 +204,7 @@ pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&Backe
     }
     catch_panic(|| {
         #[cfg(feature = "tracing")]
-        tracing::debug!(target: "fencelock", %key, "busy until its ttl expires");
+        tracing::debug!(target: "fencelock", %key, "an unreleased lock is left to expire");
         #[cfg(feature = "metrics")]
         metrics::counter!("fencelock_releases_total", "outcome" => "left_to_expire").increment(1);
     });
@@ -297,7 +297,7 @@ pub(crate) fn renewals_end() {
 pub(crate) fn wakeups_fail(error: &BackendError, keys: Keys<'_>) {
     let report = Report {
         severity: Severity::Info,
-        message: "wake-ups fail; polling",
+        message: "wake-ups fail, so waiters poll the store instead",
         reason: Some(keys.store_cause(error)),
         ..Report::default()
     };

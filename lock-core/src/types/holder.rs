@@ -102,7 +102,7 @@ impl Holder {
         self
     }
 
-    /// Describes what blocks a lock without an entry, as in "a transaction".
+    /// Sets the description of what blocks a lock that has no entry, as in "a transaction".
     #[must_use]
     pub fn with_blocker(mut self, blocker: impl Into<String>) -> Self {
         self.stranger = Some(Arc::new(Stranger::Blocker(blocker.into())));
@@ -119,8 +119,8 @@ impl Holder {
         }
     }
 
-    /// For the stores of this project: says that the token is only the last one of the key, because
-    /// another library has written the entry.
+    /// For the stores of this project: says that the fencing token is the last one issued for the
+    /// key, and not this holder's own, because another library has written the entry.
     #[doc(hidden)]
     #[must_use]
     pub fn __with_earlier_token(mut self, is_earlier: bool) -> Self {

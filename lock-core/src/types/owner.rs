@@ -25,7 +25,7 @@ const OWNERS_PER_READ: usize = 64;
 /// label.
 ///
 /// Each attempt has a fresh owner, so that no guard can release or renew the lock of a later one.
-/// `Debug` does not print the text, because it is enough to release the lock.
+/// `Debug` does not print the owner's text, because that text is enough to release the lock.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;

@@ -5,7 +5,8 @@ use std::fmt::{self, Write as _};
 /// Prints a key or a label in double quotes, readable in any script.
 ///
 /// Control and direction characters are escaped, because they could forge or reorder a line of a
-/// log. So are `"` and `\`. The `Debug` of a string also escapes the vowel signs of many scripts.
+/// log. So are `"` and `\`. Unlike the `Debug` output of a string, it does not escape the vowel
+/// signs of many writing systems.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;

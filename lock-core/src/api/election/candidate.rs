@@ -41,7 +41,8 @@ impl Election {
 ///
 /// Clones are handles of the same candidate. When the last one is dropped, the candidacy ends, and
 /// a leader resigns in the background. So give a status endpoint an [`observer`](Self::observer)
-/// instead of a clone. The term then also ends if the task that does the work fails or is aborted.
+/// instead of a clone. If the task that does the work owns the only handle, the term also ends when
+/// that task fails or is aborted.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};

@@ -1,8 +1,8 @@
 //! The list of an election's candidates: each holds a shared lock under the helper key
 //! `candidates`.
 //!
-//! That lock has a task of its own, and no code of the election waits for its grant or watches its
-//! loss. So its failure never costs a term.
+//! A separate task holds that shared lock, and the election neither waits for its grant nor watches
+//! for its loss. So a failure of that lock never ends or delays a term.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -29,8 +29,9 @@ impl Election {
     /// takes part. That costs one more lock, a shared one, which a standby renews too. Without a
     /// [label](Self::with_label), the candidate gets the [process label](process_label).
     ///
-    /// The candidate enters the list in the background, and again after a loss. If the store
-    /// rejects that, the candidate logs a warning and stays in the election.
+    /// The candidate enters the list in the background, and enters it again if the shared lock is
+    /// lost. If the store rejects the entry, the candidate logs a warning and stays in the
+    /// election.
     #[must_use]
     pub fn listed(mut self) -> Self {
         self.is_listed = true;
@@ -81,7 +82,8 @@ impl Election {
         Ok(BTreeSet::from_iter(labels).into_iter().collect())
     }
 
-    /// For the CLI, which leads with a lock: lists this candidate until the result is dropped.
+    /// Lists this candidate until the returned value is dropped. It is for the CLI, which acquires
+    /// the leader's lock directly.
     #[doc(hidden)]
     #[must_use]
     pub fn __enter_list(&self) -> impl Send + use<> {

@@ -114,9 +114,9 @@ impl DistributedLock {
 
     /// Acquires one permit of a semaphore that has `holders` permits.
     ///
-    /// The store keeps no configuration. If callers use different numbers, the smallest of all
-    /// present holders and the new one applies. Fencing tokens do not order concurrent holders.
-    /// They only order holders if the semaphore was completely free between their grants.
+    /// The store keeps no configuration. If callers use different numbers, the smallest number
+    /// among the current holders and the new caller applies. Fencing tokens do not order concurrent
+    /// holders. They only order holders if the semaphore was completely free between their grants.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
@@ -193,7 +193,8 @@ impl DistributedLock {
     ///
     /// Callers that wait with the same [`Locks`](crate::Locks) or its clones are served in FIFO
     /// order, and only the first of them contacts the store. For a [`shared`](Self::shared) lock,
-    /// the first 32 do, but no more than a semaphore has permits.
+    /// the first 32 callers contact the store. For a semaphore, the number of permits also limits
+    /// how many do.
     ///
     /// If the store keeps a queue, it serves the processes in FIFO order too. Readers and semaphore
     /// users at the front are admitted together, as many as fit. A waiter can be overtaken after an

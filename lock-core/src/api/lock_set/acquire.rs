@@ -1,7 +1,8 @@
 //! Acquires the locks of a set.
 //!
-//! The caller requests several locks concurrently, but waits for only one, and first releases all
-//! later ones. So it holds only earlier keys while it waits, which prevents deadlocks.
+//! The caller requests several locks concurrently, but waits for only one at a time. Before it
+//! waits for a lock, it releases all locks whose keys sort later. So it holds only earlier keys
+//! while it waits, which prevents deadlocks.
 
 use std::pin::pin;
 use std::time::Duration;

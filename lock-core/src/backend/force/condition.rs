@@ -68,7 +68,8 @@ pub struct ForcedHolders {
     pub holders: Vec<Holder>,
     /// How many others still hold the lock.
     pub others: u32,
-    /// The reserved token. `None` if others still hold the lock, or the store has no fencing.
+    /// The fencing token that the forced release reserved. `None` if others still hold the lock, or
+    /// the store has no fencing.
     pub fencing: Option<FencingToken>,
 }
 

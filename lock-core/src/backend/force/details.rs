@@ -74,7 +74,7 @@ pub struct HolderDetails {
     pub holder: Holder,
     /// How long this holder has held the lock. `None` if the store does not know.
     pub age: Option<Age>,
-    /// The maximum number of concurrent holders that it allows, as in
+    /// The maximum number of concurrent holders that this holder allows, as in
     /// [`AcquireRequest`](crate::AcquireRequest). `None` if the store does not know.
     pub at_most: Option<u32>,
 }
@@ -97,7 +97,8 @@ impl HolderDetails {
 pub struct WaiterDetails {
     /// The time since its first attempt. `None` if the store does not know.
     pub waited: Option<Duration>,
-    /// The maximum number of concurrent holders that it allows. `None` if the store does not know.
+    /// The maximum number of concurrent holders that this waiter allows. `None` if the store does
+    /// not know.
     pub at_most: Option<u32>,
 }
 

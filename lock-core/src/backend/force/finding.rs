@@ -113,8 +113,8 @@ impl Finding {
     }
 
     /// Creates the findings about the hosts of one URL: none if all lead to the same store. Each
-    /// element has a host's name, and identifies the store that it leads to. The store is `None` if
-    /// the host responds but does not identify it.
+    /// element of `hosts` has a host's name and the identifier of the store that the host leads to.
+    /// The identifier is `None` if the host responds but does not report one.
     #[must_use]
     pub fn of_hosts(hosts: Vec<(String, Result<Option<String>, BackendError>)>) -> Vec<Self> {
         let (mut findings, mut stores) = (Vec::new(), Vec::new());

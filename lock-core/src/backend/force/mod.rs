@@ -171,9 +171,9 @@ pub trait ForceRelease: LockBackend {
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
     }
 
-    /// Returns the keys of the scheduled jobs under `prefix`, sorted, and each with its own prefix.
-    /// If there are more than `at_most`, returns any `at_most` of them. It may include jobs whose
-    /// history has expired.
+    /// Returns the keys of the scheduled jobs under `prefix`, sorted. Each key has the prefix that
+    /// its job uses. If there are more than `at_most`, returns any `at_most` of them. It may
+    /// include jobs whose history has expired.
     ///
     /// A store passes the keys of its entries to [`JobKeys`](crate::backend::kit::JobKeys).
     ///

@@ -15,10 +15,12 @@ const SLOW_REPLY: Duration = Duration::from_secs(1);
 /// How long a slow reply counts: the delay until the next renewal, its timeout and its retry.
 const LASTS: Duration = Duration::from_secs(30);
 
-/// Remembers whether the last reply of a server was slow. A store that hedges by itself runs only
-/// one login then, because each would delay the renewals further. Clones share what they know.
+/// Remembers whether the last reply of a server was slow. After a slow reply, a store that hedges
+/// its own logins runs only one, because each extra login would delay the renewals further. Clones
+/// share their state.
 ///
-/// A missing reply does not count: the connection may be dead, and then hedging saves locks.
+/// A missing reply does not count: the connection may be dead, and then a hedged login can keep
+/// locks from being lost.
 #[derive(Debug, Clone, Default)]
 pub struct Congestion(Arc<LastReply>);
 

@@ -58,8 +58,8 @@ pub(super) fn may_hedge() -> bool {
 ///
 /// # Errors
 ///
-/// The error of the first attempt. A later one can fail only because the first has taken the last
-/// connection that the server allows.
+/// The error of the first attempt. The errors of later attempts are ignored, because their only
+/// cause may be that the first attempt has taken the last connection that the server allows.
 ///
 /// # Cancel safety
 ///

@@ -25,10 +25,11 @@ pub struct JobKeys {
 }
 
 impl JobKeys {
-    /// Every key of a job's note or record contains this text, so a store may skip all others.
+    /// The key of every entry that stores a job's state or history contains this text, so a store
+    /// may skip all other keys.
     pub const MARK: &str = crate::types::key::HELPER_MARK;
 
-    /// Collects at most `at_most` jobs whose notes have keys that start with `prefix`.
+    /// Collects at most `at_most` jobs whose entries have keys that start with `prefix`.
     #[must_use]
     pub fn new(prefix: &str, at_most: usize) -> Self {
         Self {

@@ -62,7 +62,7 @@ impl LoginPauses {
     ///
     /// # Cancel safety
     ///
-    /// `login` is dropped, and does not count.
+    /// `login` is dropped, and counts as neither a success nor a failure.
     pub async fn run<T>(
         &self,
         server: impl Display,

@@ -23,7 +23,7 @@ const STEP: f64 = 0.2;
 /// | The last login | The next limit |
 /// |---|---|
 /// | timed out | 1.5 times its limit, up to four times the first limit |
-/// | failed after the time of a [`step`](Self::step) | the same, because a step may have timed out |
+/// | failed after the time of a [`step`](Self::step) | as after a timeout, because a step may have timed out |
 /// | failed sooner | unchanged: another host may have refused the connection, which says nothing about latency |
 /// | succeeded | 1.5 times its duration, and at least the first limit |
 ///
@@ -62,8 +62,8 @@ impl LoginTimeout {
         *lock(&self.current)
     }
 
-    /// The shortest limit that one step of such a login may have, such as the TCP handshake: a
-    /// fifth of the whole.
+    /// The shortest timeout that one step of a login may have, such as the TCP handshake. It is a
+    /// fifth of the current limit for the whole login.
     #[must_use]
     pub fn step(&self) -> Duration {
         self.get().mul_f64(STEP)

@@ -23,7 +23,8 @@ impl Logins {
     /// [`Connect::hedge_after`](super::Connect::hedge_after).
     pub const PACE: Duration = Duration::from_secs(3);
 
-    /// Without `credentials`, the store logs in with those of its URL.
+    /// Creates a login runner with the backoff `pauses`. If `credentials` is `None`, the store logs
+    /// in with the user and the password of its URL.
     #[must_use]
     pub fn new(pauses: LoginPauses, credentials: Option<CredentialsSource>) -> Self {
         Self {

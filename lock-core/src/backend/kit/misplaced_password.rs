@@ -21,10 +21,12 @@ pub fn is_in(text: &str) -> bool {
     before_equals_signs.any(|before| NAMES.iter().any(|name| before.ends_with(name)))
 }
 
-/// Like [`is_in`], for the text before the `@` of a URL, whose password may contain anything.
+/// Like [`is_in`], for the text before the `@` of a URL, where a correctly placed password may
+/// contain anything.
 ///
 /// If a misplaced password contains an `@`, the real host is in this text, and the end of the
-/// password would become the host. A port or another `@` before the setting reveals that.
+/// password would become the host. The function detects this case by a port or another `@` before
+/// the `password=..` setting.
 #[must_use]
 pub fn is_in_credentials(credentials: &str) -> bool {
     let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));

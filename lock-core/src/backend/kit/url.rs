@@ -59,7 +59,8 @@ impl<'a> UrlParts<'a> {
     ///
     /// # Errors
     ///
-    /// If they are not UTF-8, or a character of the password may have ended the authority.
+    /// If the user or the password is not UTF-8, or if the password may contain an unencoded `/`,
+    /// `?` or `#`, which ends the authority of a URL.
     pub fn login(self) -> Result<(String, Option<String>), BackendError> {
         let credentials = self.credentials.unwrap_or("");
         let rest = [self.hosts, self.path, self.query];

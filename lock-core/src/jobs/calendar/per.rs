@@ -1,4 +1,5 @@
-//! The kinds of periods. Their names are part of the stored notes.
+//! The kinds of periods. Their names are part of the *notes*, the store entries that record a job's
+//! runs.
 
 use std::fmt;
 use std::str::FromStr;

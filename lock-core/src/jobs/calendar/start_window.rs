@@ -1,8 +1,9 @@
 //! When a repeated job may start.
 //!
-//! Each period has one window, which opens within the period. It closes at most half a period after
-//! the period's end, and no later than the next window opens. A note lasts for a whole period after
-//! that end, so a replica still finds it if its clock is behind by less than half a period.
+//! Each period has one start window, which opens within the period. It closes at most half a period
+//! after the period's end, and no later than the next window opens. The entry that records a
+//! success lasts for a whole period after the period's end, so a replica still finds that entry if
+//! its clock is behind by less than half a period.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Reads the history of a job: its records, supplemented by its notes.
+//! Reads the history of a job: its informational *records*, supplemented by its *notes*, the
+//! entries that say whether a period is done.
 //!
 //! The notes say whether a start without a result is still running. They also show the runs of
 //! version 0.1.2, which writes no records, and runs whose record could not be written.
@@ -28,8 +29,8 @@ use crate::types::holder::Holder;
 ///
 /// - It is written in the background, so an event can be missing after a failure of the store, or
 ///   after a shutdown on a slow store.
-/// - A skip replaces the start of a run in progress, so if that run dies, its failure is not
-///   recorded.
+/// - The event of a skipped call replaces the start event of a run in progress, so if that run
+///   dies, its failure is not recorded.
 /// - It has no event for a period in which no machine has tried, for work under
 ///   [`keep_for`](DistributedLock::keep_for), or for older runs of version 0.1.2 and earlier.
 /// - Labels are truncated to 50 to 70 bytes.

@@ -1,6 +1,7 @@
-//! The three records of a job's history, and how they are stored.
+//! The three records of a job's history (last start, last success and last failure), and how they
+//! are stored.
 //!
-//! Like a note, a record is an ordinary lock under a helper key. Its label is
+//! Like a note (see `jobs/notes/`), a record is an ordinary lock under a helper key. Its label is
 //! `ID OUTCOME TIME DURATION PER NAME [LABEL]`, with milliseconds for both times, as in
 //! `3fa85f6457170 exit:3 1806195605000 1200 day 2027-03-28 web-1:4711`. The ID has twelve random
 //! digits, which all records of one run share, and then the number of the attempt to write it.
@@ -8,7 +9,8 @@
 //! Unlike a note, a record is replaced. So its owner is derived from its label, and any client can
 //! take it over or release it.
 //!
-//! **Warning:** That is safe only because nothing depends on a record. Never do it for a lock.
+//! **Warning:** A derived owner is safe only because nothing depends on a record. Never derive the
+//! owner of a real lock.
 
 use std::time::{Duration, UNIX_EPOCH};
 

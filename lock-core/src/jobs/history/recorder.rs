@@ -2,7 +2,7 @@
 //!
 //! The history is only informational, so each write runs in the background, concurrently with the
 //! job's own requests. No job waits for it. If the store rejects a result, the write is retried for
-//! as long as that of a success note would be.
+//! as long as the write that marks a period as done would be.
 //!
 //! A run that is killed leaves a start without a result. The next start replaces that record, so it
 //! first saves the old record as the last failure.

@@ -1,11 +1,13 @@
 //! The counted starts of a job with [`with_max_starts`](crate::OncePer::with_max_starts).
 //!
-//! Each start is one holder of a shared lock under the helper key [`STARTS`]. Its label is that of
-//! a note, with the limit after the time: `started day 2027-03-28 2027-03-28T01:00:05Z 3 web-1`.
-//! The entries of all periods share this key, and each counts only for the period that it names.
+//! Each start is one holder of a shared lock under the helper key [`STARTS`]. Its label has the
+//! format of a note (see `jobs/notes/mod.rs`), with the limit after the time:
+//! `started day 2027-03-28 2027-03-28T01:00:05Z 3 web-1`. The entries of all periods share this
+//! key, and each counts only for the period that it names.
 //!
-//! An entry expires when the note of a success would. So a machine still finds it when it starts
-//! the period as late as possible, on a clock that is behind.
+//! An entry expires at the same time as a note that records a success in its period. So a machine
+//! still finds the entry if it starts the period's run as late as possible, and its clock is
+//! behind.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Writes a note. A note has no lease, so a shutdown neither rejects nor releases it.
+//! Writes a *note*, the entry that records the state of a job's run. A note has no lease, so a
+//! shutdown neither rejects nor releases it.
 //!
 //! An attempt creates the entry, for at most a day. A renewal extends it to its full lifetime, and
 //! also shows whether an attempt without a response was applied.
@@ -106,7 +107,7 @@ impl NoteWriter {
         }
         let late = || {
             self.failed(BackendError::transient(
-                "the job's note was written too late",
+                "the entry that records the job's run was written too late",
             ))
         };
         Err(self.last_error.clone().unwrap_or_else(late))
@@ -175,7 +176,7 @@ impl NoteWriter {
             return Ok(());
         }
         Err(self.failed(BackendError::transient(
-            "the store has lost the note of the job",
+            "the store has lost the entry that records the job's run",
         )))
     }
 

@@ -217,7 +217,8 @@ impl PeriodGuard {
         self.__failed_with(cause, false).await;
     }
 
-    /// For the CLI, which records the signal or the exit code of a job that `was_stopped`.
+    /// Like `failed_with`, for the CLI. It records the signal or the exit code as the `cause`, and
+    /// says separately whether the job `was_stopped`.
     #[doc(hidden)]
     pub async fn __failed_with(mut self, cause: JobFailure, was_stopped: bool) {
         self.last_poll.take();

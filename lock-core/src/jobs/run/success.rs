@@ -1,5 +1,6 @@
-//! Finishes a successful job: writes the note, and then releases the lock. Both steps are one
-//! background job, so they survive a dropped future, a shutdown and the end of the runtime.
+//! Finishes a successful job: writes the entry that records the success, and then releases the
+//! lock. Both steps are one unit of background work, so they survive a dropped future, a shutdown
+//! and the end of the runtime.
 
 use std::pin::pin;
 use std::sync::Arc;

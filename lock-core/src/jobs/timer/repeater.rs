@@ -3,7 +3,8 @@
 //! The loop reads the wall clock each time that it wakes, and sleeps only briefly. So it needs no
 //! special case for a system suspend, a clock change, or a run that crosses into the next period.
 //!
-//! The caller calls the body, because `repeat` and `spawn` need different bounds for it.
+//! The loop does not call the job's body. `repeat` and `spawn` each do that themselves, because
+//! they need different trait bounds for the body.
 
 use std::mem::replace;
 use std::pin::{Pin, pin};

@@ -1,6 +1,9 @@
-//! Past periods that a repeated job will not run again, and for which it has not seen a note.
+//! Past periods that a repeated job will not run again, and for which it has not seen a *note*, the
+//! entry that marks a period as done.
 //!
-//! The job settles them while it is idle, and forgets each one when its note would have expired.
+//! The job *settles* these periods while it is idle. It writes the missing note for a success of
+//! its own, and otherwise checks whether another machine has succeeded. It forgets a period when
+//! its note would have expired.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;

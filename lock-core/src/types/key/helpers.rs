@@ -46,7 +46,8 @@ const KINDS: [(&str, Reserved); 20] = [
 /// For the stores of this project. These methods are no part of the public API.
 #[doc(hidden)]
 impl LockKey {
-    /// Appends the name of this key's helper of `kind`. `format!` would show in a profile.
+    /// Appends the name of this key's helper of `kind` to `names`. It avoids `format!`, whose cost
+    /// would be noticeable in a CPU profile.
     pub fn __push_helper(&self, names: &mut String, kind: &str) {
         debug_assert!(
             KINDS.iter().any(|(known, _)| *known == kind),

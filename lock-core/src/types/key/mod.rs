@@ -57,8 +57,9 @@ impl LockKey {
     ///
     /// - It ends in `:fencelock:fence`, `:fencelock:line`, `:fencelock:wake`, or one of these with
     ///   `:tag` in the middle.
-    /// - It is the key of another lock's wait queue, claim or notes, such as
-    ///   `{job}:fencelock:queue`, `{job}:fencelock:next` and `{job}:fencelock:done1`.
+    /// - It is the key of another lock's helper entry for its wait queue, its next waiter or the
+    ///   runs of its job, such as `{job}:fencelock:queue`, `{job}:fencelock:next` and
+    ///   `{job}:fencelock:done1`.
     pub fn new(name: impl LockName) -> Result<Self, LockError> {
         Self::with_prefix("", name)
     }

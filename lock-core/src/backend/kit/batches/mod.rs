@@ -26,12 +26,12 @@ const MAX_YIELDS: usize = 4;
 ///
 /// The store [counts](Self::begin) each request. It sends a request immediately if no other request
 /// is pending, and otherwise lets it [join](Self::join) a batch. A task sends the batch after all
-/// tasks that are ready have run, or when it is full. So no request waits for a timer, and none
-/// depends on the caller of another one.
+/// tasks that are ready have run, or when it is full. So no request waits for a timer, and no
+/// request depends on another request's caller to send it.
 ///
 /// Requests in different batches are unordered, like requests over different connections. lock-core
-/// orders those for one key: an attempt waits for the response to the release before it, and a
-/// release waits for its attempt to finish.
+/// orders the requests for one key: an attempt waits for the response to the release before it, and
+/// a release waits for its attempt to finish.
 pub struct Batches<G, R, A> {
     max_size: usize,
     max_in_flight: usize,
@@ -90,7 +90,7 @@ where
     R: Send + 'static,
     A: Send + 'static,
 {
-    /// A batch has at most `max_size` requests.
+    /// Creates a collector whose batches have at most `max_size` requests.
     #[must_use]
     pub fn new(max_size: usize) -> Self {
         Self {

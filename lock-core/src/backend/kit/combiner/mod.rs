@@ -23,12 +23,13 @@ use crate::types::key::LockKey;
 
 /// Keeps the tasks of one process from racing for one row or record.
 ///
-/// A step `S` waits while its key has a request in flight, for at most one second. The caller that
-/// gets the turn sends all waiting steps of its key, its group `G` and its runtime, and gives each
-/// its response `A`. The request ends at that caller's timeout, so attempts and releases share it
-/// only if their timeouts differ by less than a factor of two.
+/// A *step* `S` is one caller's operation, such as an attempt or a release. It waits while its key
+/// has a request in flight, for at most one second. Callers take turns: the next one sends all
+/// waiting steps with the same key, group `G` and runtime in one request, and gives each step its
+/// response `A`. The request ends at that caller's timeout, so steps share it only if their
+/// timeouts differ by less than a factor of two.
 ///
-/// A turn does not guarantee mutual exclusion: the store must still make each request atomic.
+/// Taking turns does not guarantee mutual exclusion: the store must still make each request atomic.
 pub struct Combiner<G, S, A> {
     turns: Arc<Turns>,
     ready: Mutex<Lanes<G, S, A>>,
@@ -47,7 +48,8 @@ struct Ready<S, A> {
 }
 
 impl<G: Clone + Eq + Hash, S, A> Combiner<G, S, A> {
-    /// A combiner for another kind of step, which takes turns with `other`.
+    /// Creates a combiner for another kind of step. For each key, its requests take turns with the
+    /// requests of `other`.
     #[must_use]
     pub fn beside<H, T, B>(other: &Combiner<H, T, B>) -> Self {
         Self {

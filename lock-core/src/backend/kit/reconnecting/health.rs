@@ -2,19 +2,21 @@
 //!
 //! The invariant: **a connection that may work is not closed before its replacement is open,**
 //! unless it seems to prevent the replacement from opening. A connection without replies may be
-//! dead, or its server may be slow. Then a login, with its several round trips, is slower still.
+//! dead, or its server may be slow. On a slow server, a login takes even longer than a request,
+//! because it needs several round trips.
 //!
-//! [`Health`] has no clock, mutex or I/O. `timeout` is always that of the lock's renewals, so the
-//! times follow from the ttl. `tests/it/connections` checks these rules by simulation:
+//! [`Health`] has no clock, mutex or I/O. Its `timeout` is always the timeout of the lock's
+//! renewals, so its delays are derived from the ttl. `tests/it/connections` checks these rules by
+//! simulation:
 //!
 //! 1. A connection is *suspect* if a caller gives up after a period without replies. It is also
 //!    suspect after an unknown error or a permission error, at a limited rate. The next request
 //!    starts a login.
 //! 2. Another login starts concurrently with a slow one, at the [`pace`](Health::pace).
 //! 3. Requests wait for the replacement during a [`grace`](Health::grace) period that covers a
-//!    typical login, and then use the suspect connection. If that has stopped responding, renewals
-//!    and background releases fail as soon as the replacement opens, and are retried. Other
-//!    requests wait for their replies.
+//!    typical login, and then use the suspect connection. If that connection has stopped
+//!    responding, renewals and background releases fail as soon as the replacement opens, and are
+//!    retried. Other requests wait for their replies.
 //! 4. A reply ends the suspicion and the hedging. It does not clear a permission error.
 //! 5. A connection is closed after a long time without replies and a failed login, because it may
 //!    occupy the last slot of the server.

@@ -23,7 +23,8 @@ pub struct PendingReply<'a, C: Connect> {
 impl<C: Connect> PendingReply<'_, C> {
     /// Waits for `reply`. Without this, a renewal on a dead connection waits for its whole timeout,
     /// although a new connection is open. Poll it in the call of the backend, or in a batch of
-    /// [`Batches`](crate::backend::kit::Batches): a task of your own hides the kind of the call.
+    /// [`Batches`](crate::backend::kit::Batches): in a task that you spawn, this method cannot tell
+    /// a renewal from other calls.
     ///
     /// # Errors
     ///

@@ -69,7 +69,8 @@ impl Default for Resolver {
 }
 
 impl Resolver {
-    /// `lookup` returns the addresses for a host and a port. It may block.
+    /// Creates a resolver that calls `lookup`, which returns the addresses for a host and a port.
+    /// `lookup` may block.
     pub fn new(
         lookup: impl Fn(&str, u16) -> io::Result<Vec<SocketAddr>>
         + Send
