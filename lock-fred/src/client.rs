@@ -269,7 +269,8 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
         result = &mut driver => {
             return Err(match result {
                 Ok(Err(error)) => connect_failure(&error),
-                Ok(Ok(())) => Failure::new(FailureKind::Disconnected, "the client gave up"),
+                Ok(Ok(())) => Failure::new(FailureKind::Disconnected, "fred stopped before the \
+                    connection was established"),
                 // It panicked, or was dropped with its runtime.
                 Err(_) => Failure::new(
                     FailureKind::Disconnected,

@@ -80,9 +80,9 @@ impl FredBackend {
     /// application's client reconnect.
     ///
     /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
-    /// the first call writes a test key over the client's connection, deletes it over the
-    /// backend's, and compares the users of both. A call fails with
-    /// [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
+    /// the first call writes a test key over the client's connection, deletes it over the backend's
+    /// connection, and checks that both connections are logged in as the same user. A call fails
+    /// with [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
     /// settings of a cluster client are used without this check.
     ///
     /// **Warning:** A `SELECT` after the backend's first call does not move its locks. Processes
@@ -105,8 +105,8 @@ impl FredBackend {
     ///
     /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
     /// also stay on a demoted primary, and grant locks there for as long as that server accepts
-    /// writes. When fred reconnects, it returns to the database in its settings, and so do the
-    /// locks.
+    /// writes. When fred reconnects, it selects the database in its settings again, so later lock
+    /// requests go to that database.
     ///
     /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
     /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A
@@ -131,7 +131,8 @@ impl FredBackend {
     }
 
     /// Like [`from_client`](Self::from_client), but with the settings of a pool's clients. If the
-    /// backend has to use their connections, it uses them round-robin.
+    /// backend cannot use its own connections, it sends requests over the pool's connections in
+    /// round-robin order.
     ///
     /// # Errors
     ///

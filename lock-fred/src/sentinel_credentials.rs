@@ -1,9 +1,9 @@
 //! The credentials that the application's client sends to its sentinels.
 //!
-//! fred has fields for them only with its feature `sentinel-auth`. Any crate of the program can
-//! enable that, but this code can access the fields only if our own feature of that name is enabled
-//! too. Otherwise it reads them from fred's `Debug` output, because a backend that cannot query the
-//! sentinels grants no lock.
+//! fred has fields for these credentials only with its feature `sentinel-auth`. Any crate of the
+//! program can enable that feature, but this code can access the fields only if our own feature of
+//! that name is enabled too. Otherwise this code reads the credentials from fred's `Debug` output,
+//! because a backend that cannot query the sentinels grants no lock.
 
 use fred::types::config::{Config, ServerConfig};
 

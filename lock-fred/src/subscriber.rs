@@ -1,8 +1,8 @@
 //! Subscriptions with fred.
 //!
 //! fred drops the server's confirmations, and treats a rejection as the reply to the oldest pending
-//! request. So a numbered `PING` follows each command, and the reply that arrives in its place
-//! shows what happened.
+//! request. So a numbered `PING` follows each command, and the next reply shows the outcome: it is
+//! either the number of that `PING` or the server's rejection.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 

@@ -41,7 +41,8 @@ use crate::{table, url};
 /// # Connections
 ///
 /// A backend needs one session, and opens up to seven more under load. It closes the extra sessions
-/// after 5 to 10 idle seconds, and the spare session for renewals after 10 to 20.
+/// after 5 to 10 idle seconds, except for one session that is reserved for renewals, which it
+/// closes after 10 to 20 idle seconds.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
 /// one that accepts writes. A replaced session remains on the server while it waits for a standby
@@ -70,10 +71,11 @@ use crate::{table, url};
 ///
 /// While a lock changes hands every 25 ms or faster, the next exclusive waiter *parks* its attempt:
 /// the statement waits in the server for an advisory lock of the holder, and runs right after the
-/// release. The row still decides the holder, and your own advisory locks are never released.
+/// release. The lock's row still determines who holds the lock, and the backend never releases your
+/// application's advisory locks.
 ///
-/// A backend parks for one lock at a time. It does not park behind a pooler, with sqlx or your own
-/// client, or without permission to call the advisory lock functions.
+/// A backend parks attempts for only one lock at a time. It does not park attempts behind a pooler,
+/// with sqlx or your own client, or without permission to call the advisory lock functions.
 ///
 /// While a lock has a parked waiter, or more than four waiters, listeners outside the queue, such
 /// as `fencelock watch`, are notified of at most four releases per second.
@@ -373,8 +375,8 @@ impl PostgresBackend {
     }
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
-    /// table is not migrated yet. The user needs the permissions for this only if there is
-    /// something to change.
+    /// table is not migrated yet. The user needs permission to create or alter the table only if
+    /// the table is missing or not migrated.
     ///
     /// Creating the table needs `CREATE` on its schema, which new users lack in `public` from
     /// PostgreSQL 15 on. Only the owner of the table can migrate it.

@@ -38,7 +38,8 @@ use crate::url;
 /// supply the settings that the URL omits.
 ///
 /// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE` and `PGOPTIONS` apply only to a URL without a host.
-/// Version 0.1.0 ignores these five, and processes of all versions must use the same table.
+/// The reason is that version 0.1.0 of this crate ignores these variables, and processes of all
+/// versions must use the same table.
 ///
 /// If the URL has a host, and one of these variables would select another server, user, database or
 /// schema, a warning says what to add to the URL. If the URL has a form that version 0.1.0 does not
@@ -50,8 +51,8 @@ use crate::url;
 /// TLS needs the feature `tls`. Without it, `sslmode=allow` and `prefer` do not encrypt.
 /// [`PostgresBackend::from_config`] takes a TLS library of your own.
 ///
-/// The page "Stores" (`fencelock::guide::stores`) has a table of all modes. They differ from those
-/// of psql in these points:
+/// The page "Stores" (`fencelock::guide::stores`) has a table of all `sslmode` values. TLS differs
+/// from psql in these points:
 ///
 /// - `require` always checks the certificate. Without `sslrootcert`, it trusts the CAs of the
 ///   system or of `SSL_CERT_FILE`.

@@ -228,13 +228,14 @@ impl PostgresBackend {
         Ok(transaction)
     }
 
-    /// Returns the two parts of [`begin_checked`](Self::begin_checked) for use with any other
-    /// client, such as diesel or sea-orm: the statement, and a method that evaluates its result.
-    /// The statement has the same effects, including the idle limit.
+    /// Returns the check that [`begin_checked`](Self::begin_checked) runs, for use with any other
+    /// client, such as diesel or sea-orm. The returned value has the SQL statement, and a method
+    /// that evaluates the statement's result. The statement has the same effects as in
+    /// `begin_checked`, including the idle limit.
     ///
-    /// Run it **first in the transaction**. At isolation levels above `READ COMMITTED`, an older
-    /// snapshot can let the check pass after a release. Set the isolation level with your client
-    /// when you begin the transaction.
+    /// Run the statement **first in the transaction**. At isolation levels above `READ COMMITTED`,
+    /// an older snapshot can let the check pass after a release. Set the isolation level with your
+    /// client when you begin the transaction.
     ///
     /// ```no_run
     /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Client};

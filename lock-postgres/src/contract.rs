@@ -162,7 +162,7 @@ impl ForceRelease for PostgresBackend {
             && !findings.iter().any(Finding::is_failure)
             && let Err(error) = within(OPERATOR_TIMEOUT, boxed(listener.subscribe(key, None))).await
         {
-            let advice = "name the database of the locks in the URL for wake-ups";
+            let advice = "point the wake-up URL to the database that stores the locks";
             findings.push(Finding::new("wakeups", Verdict::Warning, error, advice));
         }
         findings

@@ -47,7 +47,11 @@ pub(crate) trait Driver: Display + Send + Sync + 'static {
 
     /// Reports whether the connections are encrypted, or need no encryption.
     fn diagnose_tls(&self) -> Finding {
-        let (text, advice) = ("the application's client decides", "check its sslmode");
+        let (text, advice) = (
+            "encryption depends on the settings of the \
+            application's client",
+            "check its sslmode",
+        );
         Finding::new("tls", Verdict::Unknown, text, advice)
     }
 }

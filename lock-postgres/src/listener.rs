@@ -2,16 +2,17 @@
 //!
 //! | Channel | Payload | Wakes |
 //! |---|---|---|
-//! | `fencelock_` and the number of one process | a key's hash, a space and a place | its waiters up to that place |
+//! | `fencelock_` and the number of one process | a key's hash, a space and a place | that process's waiters, up to that place in the queue |
 //! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0+c76189f |
-//! | `fencelock` | the hash, a space and 0 | none. The next message is only for subscribers without a place |
+//! | `fencelock` | the hash, a space and 0 | nobody. The sender's next message for this key wakes only subscribers that are not in the queue |
 //!
 //! The server wakes every listening session for each release of any lock. So a process without
 //! waiters stops listening if messages keep arriving, and keeps the connection for its next waiter.
 //!
-//! The session also holds a shared advisory lock, its *presence lock*. The server releases that
-//! when the process dies, because an idle session notices a closed connection immediately. A parked
-//! attempt checks it: see `locks/parking.rs`.
+//! The session also holds a shared advisory lock, its *presence lock*. The server releases the
+//! presence lock when the process dies, because an idle session notices a closed connection
+//! immediately. An attempt that waits inside the server checks the presence lock before it grants
+//! the lock: see `locks/parking.rs`.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -2,8 +2,8 @@
 //!
 //! `docs/formats.md` lists the columns. Two of them are JSON arrays, which are a stored format too:
 //!
-//! - `holders` has an object `{"id", "ends", "at_most", "since"}` for each of several holders. It
-//!   counts only while the columns `owner` and `ends` say that the lock is shared and held.
+//! - `holders` has an object `{"id", "ends", "at_most", "since"}` for each of several holders. The
+//!   array is valid only while the columns `owner` and `ends` say that the lock is shared and held.
 //! - `waiters` has an object `{"place", "ends", "at_most", "channel"}` for each waiter. A place is
 //!   the server's time in microseconds and three random digits. The waiter listens on `fencelock_`
 //!   and the number in `channel`.

@@ -14,7 +14,7 @@ use crate::topology::Deployment;
 pub struct Builder<C: Client> {
     /// The servers.
     pub servers: Servers,
-    /// How to connect to each of them.
+    /// How to connect to each server.
     pub settings: Settings<C::Settings>,
     /// How many replicas must acknowledge a grant before it counts.
     pub min_replicas: u16,

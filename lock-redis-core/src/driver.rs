@@ -92,19 +92,21 @@ pub trait ApplicationClient: ExternalConnection {
 /// An outer error means that the connection is unusable. An inner error means that the server
 /// rejected the command. Calls never overlap: each starts after the previous one has returned.
 pub trait Subscriber: Send + Sync + 'static {
-    /// Returns when the server has confirmed or rejected each subscription.
+    /// Subscribes to channels, and returns when the server has confirmed or rejected each
+    /// subscription.
     fn subscribe(
         &self,
         channels: &[String],
     ) -> impl Future<Output = Result<Vec<Result<(), Failure>>, Failure>> + Send;
 
-    /// Returns when the server has confirmed or rejected each request to unsubscribe.
+    /// Unsubscribes from channels, and returns when the server has confirmed or rejected each
+    /// request.
     fn unsubscribe(
         &self,
         channels: &[String],
     ) -> impl Future<Output = Result<Vec<Result<(), Failure>>, Failure>> + Send;
 
-    /// Returns when the server has responded.
+    /// Sends `PING`, and returns when the server has responded.
     fn ping(&self) -> impl Future<Output = Result<Result<(), Failure>, Failure>> + Send;
 }
 

@@ -9,11 +9,11 @@
 //! | Question | Answer |
 //! |---|---|
 //! | How is a lock acquired, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. `batches.rs` batches concurrent requests into one script. `locks/scripts/` says which parts in `locks/lua/` make a script. |
-//! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each leading waiter that fits (`admit` in `locks/lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
+//! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each waiter at the front of the queue for which the lock has room (`admit` in `locks/lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
 //! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core retries based on that kind. |
 //! | When is a request retried? | `may_be_repeated` in `topology/repetition.rs` decides. |
 //! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` polls the sentinels, and `votes.rs` counts their votes. |
-//! | Which connection does a client that the application passed in use? | `topology/lent.rs` chooses between the backend's own connection and the application's. |
+//! | Which connection is used if the application passes in its own client? | `topology/lent.rs` chooses between the backend's own connection and the application's. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |

@@ -14,30 +14,31 @@
 //! # }
 //! ```
 
-/// The mutex of distkit (Rust), with its default namespace.
+/// The key prefix of the mutex of distkit (Rust), with its default namespace.
 pub const DISTKIT: &str = "distkit-locks:";
 
-/// distributed-lock (Rust, its Redis backend).
+/// The key prefix of the Redis backend of distributed-lock (Rust).
 pub const DISTRIBUTED_LOCK: &str = "distributed-lock:";
 
-/// pottery (Python), with one master.
+/// The key prefix of pottery (Python), with one master.
 pub const POTTERY: &str = "redlock:";
 
-/// python-redis-lock (Python).
+/// The key prefix of python-redis-lock (Python).
 ///
-/// Its waiters sleep until one of its own releases pushes to a list, or until they time out. A
-/// release by fencelock does not push to that list.
+/// The waiters of python-redis-lock sleep until a release by that library pushes to a Redis list,
+/// or until they time out. A release by fencelock does not push to that list.
 ///
-/// **Warning:** Give its waiters a timeout. Without one they may sleep forever.
+/// **Warning:** Give the waiters of python-redis-lock a timeout. Without one they may sleep
+/// forever.
 pub const PYTHON_REDIS_LOCK: &str = "lock:";
 
-/// RedLock.net (.NET) with one server and its default key format.
+/// The key prefix of RedLock.net (.NET), with one server and its default key format.
 pub const RED_LOCK_NET: &str = "redlock:";
 
-/// rueidislock (Go) with a majority of 1 and its default key prefix.
+/// The default key prefix of rueidislock (Go), with a majority of 1.
 pub const RUEIDISLOCK: &str = "rueidislock:0:";
 
-/// ShedLock (Java) on Redis, for the given environment, with its default key prefix.
+/// Returns the default key prefix of ShedLock (Java) on Redis for the given environment.
 #[must_use]
 pub fn shed_lock(environment: &str) -> String {
     format!("job-lock:{environment}:")

@@ -116,14 +116,15 @@ macro_rules! public_types {
         ///
         /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
         ///
-        /// Without the fourth line, each release wakes all waiters, and an attempt on a lock that
-        /// other clients hold as readers or as a semaphore fails with `LockError::Conflict`. Redis
-        /// 6.2 then logs a denied command for each client.
+        /// Without the fourth line of the ACL, each release wakes all waiters, and an attempt on a
+        /// lock that other clients hold as readers or as a semaphore fails with
+        /// `LockError::Conflict`. Redis 6.2 then logs a denied command for each client.
         ///
         /// The first attempt reports a missing permission, even one that only releases or waiters
-        /// need. The permissions for shared locks and `+eval` are reported only by the first
-        /// request that needs them. For `+eval`, that can be after a server restart. Before Redis
-        /// 7, the same is true for `+subscribe`, the channels, `+del` and `+pexpire`.
+        /// need. If `+eval` or a permission for shared locks is missing, the error appears only at
+        /// the first request that needs it. For `+eval`, that can be after a server restart. Before
+        /// Redis 7, missing permissions for `+subscribe`, the channels, `+del` and `+pexpire` are
+        /// also reported only when they are needed.
         #[derive(Clone)]
         #[must_use = "call connect"]
         pub struct $Builder($crate::Builder<$client>);
@@ -350,8 +351,8 @@ macro_rules! public_types {
             /// A request waits only one second and then fails, while opening continues for the next
             /// request. A limit that you set here never grows.
             ///
-            /// Unless you set a limit, the client also starts a second login concurrently with one
-            /// that hangs.
+            /// If a login hangs, the client also starts a second login concurrently, unless you
+            /// have set this timeout.
             ///
             /// Opening a connection takes two round trips with redis-rs and five with fred. TLS
             /// adds one or two, a database other than 0 adds one, and Sentinel doubles the sum.
@@ -429,7 +430,7 @@ macro_rules! public_types {
             /// response timeout if you set one.
             ///
             /// This option costs a second round trip and a second connection. Grants that arrive
-            /// during a `WAIT` share the next one, so they take up to two round trips to the
+            /// during a `WAIT` share the next `WAIT`, so they take up to two round trips to the
             /// replicas.
             ///
             /// **Warning:** This makes it less likely that a failover loses a lock, but not
@@ -450,24 +451,25 @@ macro_rules! public_types {
 
             /// Uses native commands instead of scripts (`EVAL`, `EVALSHA`): `SET` with `IFEQ`, and
             /// `DELIFEQ` (Valkey 9.0 and later) or `DELEX` (Redis 8.4 and later). The first attempt
-            /// detects which of the two the server supports, and fails with a permanent error if it
-            /// supports neither. `DELEX` is tested only with a proxy that translates it for a
-            /// Valkey server.
+            /// detects whether the server supports `DELIFEQ` or `DELEX`, and fails with a permanent
+            /// error if it supports neither. `DELEX` is tested only with a proxy that translates it
+            /// for a Valkey server.
             ///
             /// The first attempt also subscribes once, over another connection, so that it can
-            /// report a missing permission. If that takes longer than a tenth of the ttl or a
-            /// second, a later attempt reports it.
+            /// report a missing permission. If subscribing takes longer than a tenth of the ttl or
+            /// one second, whichever is shorter, a later attempt reports the missing permission.
             ///
-            /// These locks have no fencing tokens and only one ttl: `extend`, `renew_for` and
-            /// [`force_release`](lock_core::ForceRelease::force_release) are
+            /// Locks that use native commands have no fencing tokens and only one ttl: `extend`,
+            /// `renew_for` and [`force_release`](lock_core::ForceRelease::force_release) are
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
             /// `None`. A server that is out of memory rejects their renewals.
             ///
             /// Elections, `keep_for` and shared locks are not supported either, and waiters are not
             /// served in FIFO order.
             ///
-            /// **Warning:** Do not use these locks and locks with fencing tokens on the same key. A
-            /// resource that checks tokens cannot distinguish their holders from stale ones.
+            /// **Warning:** Do not use native commands and locks with fencing tokens on the same
+            /// key. A resource that checks tokens cannot distinguish a holder without a token from
+            /// a stale holder.
             pub const fn with_native_commands(mut self) -> Self {
                 self.0.native = true;
                 self

@@ -91,7 +91,7 @@ impl Settings {
         }
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
             .with_safe_default_protocol_versions()
-            .map_err(|_| "the crypto provider has no usable version of TLS")?;
+            .map_err(|_| "the crypto provider supports no usable TLS version")?;
         let builder = if named.is_empty() && self.verification == Verification::Full {
             builder.with_root_certificates(authorities)
         } else {
@@ -141,8 +141,8 @@ fn without_bom(text: &[u8]) -> &[u8] {
 /// Installs the preferred crypto provider as the default of rustls, unless the program has
 /// installed one. This is for client libraries that accept no TLS settings and use that default.
 ///
-/// With one built-in provider, rustls would do the same. With two it would panic, and a program has
-/// two as soon as one of its dependencies enables the other one.
+/// If only one of ring and aws-lc-rs is enabled, rustls would install that provider itself. If both
+/// are enabled, rustls would panic. Any dependency of the program can enable the second provider.
 ///
 /// # Errors
 ///

@@ -312,10 +312,13 @@ impl Enforcer {
             .stdin(Stdio::piped())
             .stdout(Stdio::null());
         let mut process = command.spawn().map_err(failed)?;
-        let pipe = process
-            .stdin
-            .take()
-            .ok_or_else(|| Failure::new(exit::SYSTEM, "the enforcer has no input"))?;
+        let pipe = process.stdin.take().ok_or_else(|| {
+            Failure::new(
+                exit::SYSTEM,
+                "cannot open a pipe to the enforcer's \
+                standard input",
+            )
+        })?;
         Ok(Self {
             process: Pid::from_child(&process),
             status: None,

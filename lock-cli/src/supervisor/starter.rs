@@ -56,7 +56,7 @@ pub(crate) fn run(start: &Start) -> Failure {
     let (latest, input) = match receive_start() {
         Ok(Some(message)) => message,
         Ok(None) => {
-            let message = "the command was not started: fencelock is gone";
+            let message = "the command was not started: the parent fencelock process has exited";
             return Failure::new(exit::SYSTEM, message);
         }
         Err(error) => return Failure::system("receive the start message", &error),

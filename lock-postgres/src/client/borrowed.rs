@@ -1,11 +1,13 @@
 //! Running statements on the application's own client or pool.
 //!
 //! The application may have begun a transaction on the connection, and its `ROLLBACK` would undo a
-//! grant. So each statement is sent between two markers. A marker lasts until the end of its
-//! transaction, and a statement that sees one does nothing.
+//! grant. So before and after each statement, the client sets a *marker*: the transaction-local
+//! setting `fencelock.marker`. A marker lasts until the end of its transaction, so a statement sees
+//! it only inside the application's transaction, and then does nothing.
 //!
 //! Calling a statement that the session does not have is an error, which would abort the
-//! application's transaction. So the first marker also prepares the statement if it is missing.
+//! application's transaction. So the request that sets the first marker also prepares the statement
+//! if it is missing.
 
 use std::sync::Arc;
 
@@ -111,6 +113,10 @@ async fn pooled(pool: &deadpool_postgres::Pool) -> Result<deadpool_postgres::Cli
         deadpool_postgres::PoolError::Backend(error) => {
             connect_failed("the pool's server", &cause(&error), error, false)
         }
-        error => BackendError::transient("the pool has no connection").with_source(error),
+        error => BackendError::transient(
+            "cannot get a connection from the \
+            application's pool",
+        )
+        .with_source(error),
     })
 }

@@ -220,7 +220,7 @@ impl Connector {
         open: impl Fn(A) -> F,
     ) -> Result<T, BackendError> {
         let opened = first_to_answer(addresses, self.connect_timeout(), open, is_wrong_password);
-        let no_host = || self.cannot_connect(&"there is no host");
+        let no_host = || self.cannot_connect(&"no host is configured");
         opened.await.map_err(|last| last.unwrap_or_else(no_host))
     }
 

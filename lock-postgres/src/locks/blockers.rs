@@ -113,7 +113,7 @@ impl Store {
             tokio::time::sleep(PAUSE).await;
         }
         Err(BackendError::unknown(
-            "the transaction was told to end, but the lock is still blocked",
+            "termination of the blocking transaction was requested, but the lock is still blocked",
         ))
     }
 }

@@ -4,8 +4,9 @@
 //! So it polls more often as it moves to the front.
 //!
 //! A poll only reads the row (`poll.sql`), so it delays neither the holder's renewals nor its
-//! release. The general statement follows if the lock has room for the poller, or if its place must
-//! be kept alive. A poller therefore writes the row about as often as a waiter that is woken.
+//! release. The poller then sends the general attempt statement (`general.rs`) if the lock has room
+//! for it, or if its place in the queue must be kept alive. A poller therefore writes the row about
+//! as often as a waiter that is woken.
 
 use std::time::Duration;
 

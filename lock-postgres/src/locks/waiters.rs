@@ -1,5 +1,6 @@
-//! The short statements of an exclusive waiter. After a miss, which is `None`, the general
-//! statement must follow. Only that one removes dead waiters, and keeps a place alive.
+//! The short statements of an exclusive waiter. If such a statement does not apply, its function
+//! returns `None`, and the caller must send the general statement (`general.rs`). Only the general
+//! statement removes dead waiters and keeps a waiter's place in the queue alive.
 
 use std::sync::atomic::Ordering;
 

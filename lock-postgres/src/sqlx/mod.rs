@@ -56,7 +56,7 @@ impl PostgresBackend {
     /// no such limit.
     ///
     /// **Warning:** PgBouncer has one pool for each user and database. If the application exhausts
-    /// that one, locks are lost. Behind PgBouncer, give the locks a user of their own.
+    /// PgBouncer's pool, locks are lost. Behind PgBouncer, give the locks a user of their own.
     ///
     /// **Warning:** sqlx ignores `?schema=` in a URL. Call [`with_schema`](Self::with_schema).
     ///

@@ -61,7 +61,8 @@ fn read(
     }
     let is_named = |name: &str| parts.parameters.iter().any(|(it, _)| it == name);
     if reader.has("host") && is_named("host") {
-        let cure = "a URL with a host and `host=` tries both, unlike psql: name the host once";
+        let cure = "the URL has both a host and a `host=` parameter, and unlike psql this client \
+            tries both hosts: name the host once";
         reader.conflict(cure.to_owned())?;
     } else if is_named("port") {
         reader.values.remove("port");

@@ -13,7 +13,7 @@ pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
         named.map(|(_, value)| value.as_slice())
     };
     let of_hosts = (values("host").count() > 1).then_some(
-        "`host` is repeated, and the first one is tried first, unlike psql: name it once",
+        "`host` is repeated, and unlike psql this client tries the hosts in order: name it once",
     );
     let sslmode = values("sslmode").next_back();
     let ssl = values("ssl").filter_map(Mode::of_ssl).max();

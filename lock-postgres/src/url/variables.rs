@@ -1,7 +1,7 @@
 //! The `PG*` environment variables, which supply the settings that a URL omits.
 //!
-//! Earlier versions of this crate ignore them. So for a URL with a host, no variable may move the
-//! locks: old and new processes would not exclude each other.
+//! Earlier versions of this crate ignore these variables. So for a URL with a host, no variable may
+//! change where the locks are stored: old and new processes would not exclude each other.
 
 use std::path::{Path, PathBuf};
 
@@ -79,8 +79,9 @@ impl Reader {
                 self.set(parameter, value.into_bytes())?;
             } else if self.would_move(parameter, &value) {
                 self.conflict(format!(
-                    "{name} does not apply to a URL with a host, because that would move its \
-                     locks: add `{parameter}={value}` to the URL in all processes, or unset {name}"
+                    "{name} does not apply to a URL with a host, because that would change where \
+                     the locks are stored: add `{parameter}={value}` to the URL in all processes, \
+                     or unset {name}"
                 ))?;
             }
         }

@@ -24,8 +24,8 @@ pub struct Endpoint<S> {
     pub address: Address,
     /// The host name that resolved to `address`. The server's certificate is verified against it.
     pub host_name: Option<String>,
-    /// The host names in the URL of a cluster. The certificate of a node that is known by its IP
-    /// address may have one of them instead of that address.
+    /// The host names in the URL of a cluster. If a node is known only by its IP address, its
+    /// certificate may be issued for one of these names instead of that address.
     pub cluster_names: Vec<String>,
     /// Resolves host names.
     pub resolver: Resolver,
@@ -33,8 +33,8 @@ pub struct Endpoint<S> {
     pub username: Option<String>,
     /// The password.
     pub password: Option<String>,
-    /// A callback that returns the user and password for each new connection. It overrides the two
-    /// fields above.
+    /// A callback that returns the user and password for each new connection. It overrides
+    /// `username` and `password`.
     pub credentials: Option<CredentialsSource>,
     /// The number of the database.
     pub database: u32,
@@ -46,8 +46,8 @@ pub struct Endpoint<S> {
     pub tls: bool,
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// Provides the `connect_timeout` of each login. It grows after a timeout, unless the user set
-    /// it.
+    /// Provides the `connect_timeout` of each login. The limit grows after a login times out,
+    /// unless the user has set a connect timeout.
     pub login_timeout: LoginTimeout,
     /// The backoff between logins that fail because of a wrong setting.
     pub login_pauses: LoginPauses,

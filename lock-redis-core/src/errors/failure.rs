@@ -63,8 +63,8 @@ impl Failure {
         self
     }
 
-    /// Marks that the client library may have sent the request before, so this failure describes
-    /// only the last copy.
+    /// Records that the client library may have sent the request more than once. The failure then
+    /// describes only the last transmission, and an earlier one may have been applied.
     #[must_use]
     pub const fn resent(mut self) -> Self {
         self.may_be_resent = true;
@@ -255,8 +255,8 @@ impl Failure {
 ///
 /// # Errors
 ///
-/// The first failure, if no command got a reply. The other failures do not show what happened to
-/// the first command.
+/// If no command got a reply, returns the first command's failure, because the failures of later
+/// commands do not show what happened to the first command.
 pub fn unless_all_failed<T>(
     replies: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {

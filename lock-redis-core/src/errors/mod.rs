@@ -136,7 +136,7 @@ pub(crate) fn after_unsettled_attempt(error: BackendError) -> BackendError {
     if error.kind() != BackendErrorKind::Transient {
         return error;
     }
-    let text = format!("{error} (the lock may have been taken before)");
+    let text = format!("{error} (an earlier attempt may have acquired the lock)");
     BackendError::unknown(text).with_source(error)
 }
 

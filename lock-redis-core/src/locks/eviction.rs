@@ -23,7 +23,7 @@ enum Eviction {
 
 impl<C: Client> Backend<C> {
     /// Whether the server has a `maxmemory` and a policy other than `noeviction`. Returns `None` if
-    /// the server does not report these.
+    /// the server does not report these settings.
     ///
     /// # Errors
     ///
@@ -46,7 +46,10 @@ impl<C: Client> Backend<C> {
             Ok(Eviction::Policy(policy)) => Finding::new(
                 "eviction",
                 Verdict::Warning,
-                format!("with {policy}, a full server evicts locks, and they get a second holder"),
+                format!(
+                    "with {policy}, the server evicts locks when it runs out of memory, so a \
+                    lock can get a second holder"
+                ),
                 "set maxmemory-policy noeviction, or keep the locks on a server of their own",
             ),
             Ok(Eviction::Unknown) => unknown(&"the server does not report whether it evicts locks"),

@@ -37,7 +37,8 @@ pub(crate) fn check_prefix(key: &LockKey) -> Result<(), BackendError> {
     if prefix.contains('{') && hash_tag(prefix).is_none() {
         return Err(BackendError::new(
             BackendErrorKind::Invalid,
-            "the prefix has a `{` but no whole hash tag: close it, or leave the braces to the name",
+            "the prefix has a `{` but no whole hash tag: add the closing `}`, or put the hash tag \
+             in the lock's name",
         ));
     }
     Ok(())

@@ -1,8 +1,9 @@
-//! Locks without scripts, with commands of newer servers. They have no fencing tokens.
+//! Locks that use native commands of newer servers instead of scripts. These locks have no fencing
+//! tokens.
 //!
 //! `SET .. IFEQ` takes a lock over and renews it. `DELIFEQ` (Valkey 9.0 and later) or
-//! `DELEX .. IFEQ` (Redis 8.4 and later) releases it. Each is one atomic step. The commands that
-//! follow it read the holder and the remaining time.
+//! `DELEX .. IFEQ` (Redis 8.4 and later) releases it. Each of these commands is atomic. The holder
+//! and the remaining time are read by separate commands afterwards.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,11 +1,12 @@
 //! Waiting until replicas have acknowledged a grant.
 //!
-//! `WAIT` only covers writes on its own connection, and blocks that connection. So it uses a
-//! dedicated connection, and is preceded by a small write that replicas receive after the grant.
+//! `WAIT` only covers writes on its own connection, and blocks that connection. So `WAIT` is sent
+//! on a dedicated connection, after a small extra write that replicas receive later than the grant.
 //! Grants share a `WAIT`: see [`Lane`].
 //!
-//! The invariant: **a grant counts only if its write found the entry, and a `WAIT` that followed on
-//! the same connection counted enough replicas.** So a retry always sends both again.
+//! The invariant: **a grant counts only if the extra write found the lock's entry, and a `WAIT`
+//! that followed on the same connection counted enough replicas.** So a retry always sends both the
+//! write and the `WAIT` again.
 
 mod lane;
 

@@ -189,7 +189,8 @@ impl ScriptReply {
             b'?' => Self::parse(others.next().unwrap_or(&Reply::Nil), "")?.ownership(),
             // Not from a script: the release was sent twice.
             b'u' => Err(BackendError::unknown(
-                "the connection failed, and the lock may have been released before",
+                "the connection failed, and an earlier copy of the request may have released the \
+                 lock",
             )),
             _ => Err(errors::unexpected_reply()),
         };

@@ -1,8 +1,8 @@
 //! Sending commands to the nodes of a cluster, over one connection to each node.
 //!
-//! This replaces the cluster support of the client libraries. That support resends requests, lets
-//! one unresponsive node delay requests to the others, and can separate `ASKING` from its command.
-//! With it, a held lock could be granted again while its slot migrates.
+//! This replaces the cluster support of the client libraries. Their implementation resends
+//! requests, lets one unresponsive node delay requests to the others, and can separate `ASKING`
+//! from its command. As a result, a held lock could be granted again while its slot migrates.
 
 mod discovery;
 mod node;

@@ -226,7 +226,8 @@ impl<C: Client> Connect for Probe<C> {
         match routes.send(&["DEL", &marker]).await {
             Ok(Reply::Number(1)) => Ok(routes.share(&reason)),
             Ok(_) => Err(BackendError::transient(format!(
-                "cannot connect to {self}: a test key has disappeared"
+                "cannot connect to {self}: the test key for checking the client's database \
+                 disappeared during the check"
             ))),
             Err(failure) if failure.is_missing_command() => Ok(routes.share(&reason)),
             Err(failure) => Err(not_chosen(&failure)),

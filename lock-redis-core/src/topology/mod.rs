@@ -74,7 +74,7 @@ pub(crate) enum Dispatch {
 }
 
 impl<C: Client> Deployment<C> {
-    /// The server at `endpoint`.
+    /// Creates a deployment for the single server at `endpoint`.
     #[must_use]
     pub fn from_endpoint(endpoint: Endpoint<C::Settings>) -> Self {
         let exposed = endpoint.sends_plaintext_password();
@@ -85,8 +85,8 @@ impl<C: Client> Deployment<C> {
         Self::new(Topology::Server(server), name, exposed, timeouts)
     }
 
-    /// The primary that `sentinels` monitor as `name`. `primary` has the settings for connecting to
-    /// it, at whichever address.
+    /// Creates a deployment for the primary that `sentinels` monitor as `name`. `primary` has the
+    /// connection settings, which apply to whichever address the sentinels report.
     #[must_use]
     pub fn from_sentinels(
         mut sentinels: Vec<Endpoint<C::Settings>>,
@@ -107,7 +107,8 @@ impl<C: Client> Deployment<C> {
         Self::new(Topology::Server(server), name, exposed, timeouts)
     }
 
-    /// The cluster that `nodes` belong to. `template` says how to connect to each node.
+    /// Creates a deployment for the cluster that `nodes` belong to. `template` says how to connect
+    /// to each node.
     #[must_use]
     pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint<C::Settings>) -> Self {
         // Every server with sharded pub/sub supports RESP3.

@@ -1,7 +1,8 @@
 //! Which requests may be retried on a new connection.
 //!
-//! The first copy can reach the server at any later time, and lock-core does not know that there
-//! were two. So a request is retried only if a late copy cannot cause a second holder:
+//! After a retry, the original request can still reach the server at any later time, and lock-core
+//! does not know that the request was sent twice. So a request is retried only if a late copy
+//! cannot cause a second holder:
 //!
 //! | Request | A late copy |
 //! |---|---|

@@ -120,7 +120,8 @@ fn one_server<S: Clone>(url: &str, settings: &Settings<S>) -> Result<Endpoint<S>
     match server_url::parse(url, settings)? {
         Target::Server(server) => Ok(server),
         _ => Err(invalid_url(
-            "a list needs a redis:// URL for each server. `connect` takes redis-cluster:// and redis-sentinel://",
+            "each URL in a list of servers must name one server, as in redis://host: pass a \
+             redis-cluster:// or redis-sentinel:// URL to `connect` instead",
         )),
     }
 }

@@ -1,4 +1,5 @@
-//! The wait of a parked attempt for its grant: see `lua/parked.lua`.
+//! Waiting for the grant of a *parked* attempt, which the server stores so that the next release
+//! can grant the lock directly. See `lua/parked.lua`.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;

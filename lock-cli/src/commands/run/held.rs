@@ -52,7 +52,7 @@ pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
         Some(zone) => Period::now_in(per, &zone)?,
         None => Period::now(per)?,
     };
-    log::step(&format_args!("this start is for {period}"));
+    log::step(&format_args!("this run belongs to the period {period}"));
     Ok(Some(period))
 }
 
@@ -147,8 +147,9 @@ pub(crate) async fn acquire(
             let period = period.map(ToString::to_string).unwrap_or_default();
             if is_early {
                 log::say(&format_args!(
-                    "warning: this start is in the last seconds of {period}, which is done, so the \
-                     next period may be skipped: schedule the job later, as with `5 0 * * *`"
+                    "warning: this run starts in the last seconds of {period}, for which the job \
+                     is already done, so the next period may be skipped: schedule the job later, \
+                     as with `5 0 * * *`"
                 ));
             }
             let message = format!("nothing to do: {period} is used up, see `fencelock jobs`");

@@ -106,7 +106,8 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         Ended::Exited(code, released) => (code, released),
         Ended::Recording(code) if !is_free => {
             print_error(
-                &"the command has succeeded, but may run again: the store has not recorded that",
+                &"the command has succeeded, but may run again: the store has not recorded the \
+                    success",
             );
             return Ok(code);
         }
@@ -136,7 +137,8 @@ fn check_times(run: &Run) -> Result<(), Failure> {
     let (least, most) = (MARGIN.0.saturating_mul(2), divide(ttl, 2));
     if grace < least || grace > most {
         return Err(Failure::usage(format!(
-            "a grace of {grace:?} does not fit a ttl of {ttl:?}: use {least:?} to {most:?}"
+            "a grace period of {grace:?} is out of range for a ttl of {ttl:?}: use {least:?} to \
+             {most:?}"
         )));
     }
     let longest = run.hold.longest_op_timeout();
@@ -146,8 +148,8 @@ fn check_times(run: &Run) -> Result<(), Failure> {
         .filter(|it| it.is_zero() || *it > longest)
     {
         return Err(Failure::usage(format!(
-            "--op-timeout {timeout:?} does not fit a ttl of {ttl:?}: \
-             use more than 0 and at most {longest:?}, or a longer --ttl"
+            "--op-timeout {timeout:?} is out of range for a ttl of {ttl:?}: use more than 0 and at \
+             most {longest:?}, or a longer --ttl"
         )));
     }
     if let Some(limit) = run.hold.hold_at_most.filter(|limit| *limit <= grace) {

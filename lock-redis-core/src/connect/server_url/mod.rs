@@ -360,14 +360,17 @@ impl Parameters {
 /// Returns what to write instead of another library's parameter that selects the lock or the user.
 fn replacement(parameter: &str) -> Option<&'static str> {
     if parameter.starts_with("db") || parameter.contains("database") {
-        Some("it names the database in an unknown way: write redis://host:6379/1")
+        Some("it selects the database with an unsupported parameter: write redis://host:6379/1")
     } else if parameter.ends_with("prefix") || parameter.ends_with("namespace") {
         Some(
             "it has a key prefix: write redis://host:6379, and set the prefix with `with_prefix` \
              or `--prefix`",
         )
     } else if parameter == "auth" {
-        Some("it has a password in an unknown place: write redis://user:password@host:6379")
+        Some(
+            "it has a password in the unsupported parameter `auth`: write \
+            redis://user:password@host:6379",
+        )
     } else {
         None
     }

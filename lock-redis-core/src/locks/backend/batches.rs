@@ -1,7 +1,7 @@
 //! Batches concurrent attempts and releases into one script call.
 //!
-//! The backend kit of lock-core collects them. If no other request joins a batch, the caller sends
-//! its request alone.
+//! The backend kit of lock-core collects the requests into batches. If no other request joins a
+//! batch, the caller sends its request alone.
 //!
 //! Only releases, and exclusive attempts without a place in the wait queue, can be batched. If a
 //! batched attempt finds the lock busy, it is resent alone to get the full response.

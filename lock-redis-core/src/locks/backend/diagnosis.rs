@@ -79,7 +79,7 @@ impl<C: Client> Backend<C> {
             ),
             warning(
                 "limits",
-                format!("{self} is full"),
+                format!("{self} is out of memory"),
                 "delete data, or raise maxmemory",
             ),
         ];

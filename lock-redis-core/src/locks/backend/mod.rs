@@ -114,7 +114,7 @@ impl<C: Client> fmt::Debug for Backend<C> {
 
 /// Constructors and settings.
 impl<C: Client> Backend<C> {
-    /// Opens its own connections to `deployment`.
+    /// Creates a backend that opens its own connections to `deployment`.
     #[must_use]
     pub fn managed(deployment: Deployment<C>, max_subscriptions: usize) -> Self {
         let deployment = Arc::new(deployment);
@@ -127,7 +127,8 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Uses the application's connection. Waiters poll instead of being woken.
+    /// Creates a backend that uses the application's connection. Waiters poll instead of being
+    /// woken. `resends` says whether the connection may send a request twice.
     pub fn external(connection: impl ExternalConnection, resends: bool) -> Self {
         Self {
             resends,
@@ -135,9 +136,10 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Opens its own connections to `server`, which has the settings of `clients`. If those
-    /// connections reach a different database than the clients, requests go over the clients
-    /// instead. `server` must not be a cluster.
+    /// Creates a backend that opens its own connections to `server`, which has the settings of the
+    /// application's `clients`. If the backend's connections turn out to use a different database
+    /// or user than `clients`, requests are sent through `clients` instead. `server` must not be a
+    /// cluster.
     #[must_use]
     pub fn lent(clients: Vec<Box<dyn ApplicationClient>>, server: Deployment<C>) -> Self {
         let server = Arc::new(server);

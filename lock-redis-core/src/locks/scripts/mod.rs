@@ -2,7 +2,8 @@
 //!
 //! A script is joined from parts in `lua/`, and a part can use the variables of the parts before
 //! it. Each part begins with a header. `Reads` lists the variables of earlier parts that it uses.
-//! `Sets` lists those that it assigns, and its own ones that later parts use. A test checks both.
+//! `Sets` lists the variables of earlier parts that it assigns, and the variables that it defines
+//! for later parts. A test checks both lists.
 
 #[cfg(test)]
 mod tests;
