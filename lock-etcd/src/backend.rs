@@ -34,8 +34,8 @@ use crate::locks::{Store, longest};
 /// # Connection
 ///
 /// A backend has one connection, to the first member that responds. It switches to another member
-/// when that one is down, is unresponsive or has no leader, and logs in again when its login token
-/// has expired. A login may take 5 s, and more after a timeout.
+/// when the current member is down, is unresponsive or has no leader, and logs in again when its
+/// login token has expired. A login may take 5 s, and more after a timeout.
 ///
 /// `etcd grpc-proxy` sends keep-alives twice a second. Behind it, a renewal or an attempt can take
 /// 0.5 s longer, and a contended lock changes hands about twice a second.
@@ -58,7 +58,8 @@ use crate::locks::{Store, longest};
 /// second, and writes nothing.
 ///
 /// `extend` moves the entry to a new lease, which lasts for at least one whole ttl. After etcd has
-/// elected a new leader, the next renewal of each lock moves it too, with two writes.
+/// elected a new leader, the next renewal of each lock also moves its entry to a new lease, with
+/// two writes.
 ///
 /// # Failures
 ///
@@ -72,17 +73,18 @@ use crate::locks::{Store, longest};
 ///
 /// # `etcdctl lock` and the Go client
 ///
-/// - Those clients wait for all fencelock holders, readers included. For fencelock, the lock is
-///   busy while one of those clients holds it or waits for it.
-/// - They overtake the waiters of fencelock. At high latency, a single one that locks in a loop can
-///   starve those waiters.
+/// - `etcdctl lock` and etcd's Go client wait for all fencelock holders, readers included. For
+///   fencelock, the lock is busy while one of those clients holds it or waits for it.
+/// - They overtake the waiters of fencelock. At high latency, a single such client that locks in a
+///   loop can starve those waiters.
 /// - A forced release removes the holder, and leaves the waiters of those clients in their queue.
 /// - Their locks do not move to a new lease after an election, so an old leader of etcd that was
 ///   frozen can revoke them.
 /// - etcd's locks cover all keys below their path. So the lock `a` is busy while a lock in the
 ///   folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a fencelock client with
-///   `etcd://host/locks/a/`. It is also busy while a scheduled job keeps a note in that folder. A
-///   forced release of `a` removes neither that lock nor that note.
+///   `etcd://host/locks/a/`. It is also busy while a scheduled job keeps a note (a helper entry
+///   with the state of its runs) in that folder. A forced release of `a` removes neither the nested
+///   lock nor the note.
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,

@@ -5,10 +5,10 @@
 //! ttl=30 term=2 tokens=1 first=0 fixed=false
 //! ```
 //!
-//! A transaction cannot parse a value, but it can check how a value begins. So the limit of holders
-//! and the owner come first. The limit counts this holder too. [`Value`] explains the other fields:
-//! `first=0` stands for 64 times the revision of this write, and `queued=true` may follow. A waiter
-//! has this value:
+//! A transaction cannot parse a value, but it can check how a value begins. So a holder's value
+//! begins with `limit` and `owner`. `limit` is the maximum number of holders, including this
+//! holder. [`Value`] explains the other fields: `first=0` means that the first fencing token is 64
+//! times the revision of this write, and `queued=true` may follow. A waiter has this value:
 //!
 //! ```text
 //! fencelock waiter=9151314442816847872 limit=1 barrier=false

@@ -1,6 +1,7 @@
 //! Wakes waiters when a key of their lock is deleted: by a release, or when its lease expires.
 //!
-//! A waiter in the queue watches only its predecessor, so a release wakes only the first ones.
+//! A waiter in the queue watches only its predecessor, so a release wakes only the waiters at the
+//! front of the queue.
 
 use std::sync::Arc;
 use std::time::Duration;

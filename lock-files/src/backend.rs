@@ -29,7 +29,8 @@ use crate::format::Content;
 /// tries.
 const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 
-/// Locks in the files of one directory, for the processes of one machine. Clones share their pipe.
+/// Locks in the files of one directory, for the processes of one machine. Clones share the named
+/// pipe on which they receive wake-ups.
 ///
 /// ```no_run
 /// # use {lock_core::Locks, lock_files::FileBackend};

@@ -78,7 +78,8 @@ impl FileBackend {
 }
 
 impl FileBackendBuilder {
-    /// For `fencelock::Connector`, which gives credentials to all stores. Files need none.
+    /// For `fencelock::Connector`, which gives credentials to all stores. File locks need no
+    /// credentials, so this method does nothing.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self

@@ -1,4 +1,5 @@
-//! The clock of the store, which all processes of one boot share, and the wall clock.
+//! Reads the boot clock, by which entries expire, and the wall clock. All processes share the boot
+//! clock until the machine reboots.
 
 use std::io::ErrorKind::{NotFound, PermissionDenied};
 use std::sync::OnceLock;

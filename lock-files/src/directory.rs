@@ -1,4 +1,4 @@
-//! The directory of the locks: its checks, and the names in it.
+//! Checks that the directory of the locks is safe to use, and names the files in it.
 
 use std::fs::{self, File, Metadata};
 use std::io::ErrorKind;

@@ -1,6 +1,7 @@
 //! The named pipes that carry wake-ups: one for each client that waits.
 //!
-//! A place is `TIME.CLIENT.NUMBER`, and a wake-up is that text in the pipe `CLIENT.wake`.
+//! A waiter's place in the queue has the form `TIME.CLIENT.NUMBER`, and a wake-up is that text in
+//! the pipe `CLIENT.wake`.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Write as _};

@@ -40,14 +40,14 @@ use crate::turns::Turns;
 /// A key that is a valid name, such as `shop-operator`, is the name of its Lease. `docs/formats.md`
 /// in the repository describes the other names.
 ///
-/// If no Lease can be created, `fencelock check` fails. So does everything that needs a new helper
-/// Lease: `once_per`, listed candidates, and the claim with which an overtaken waiter gets its
-/// turn.
+/// If no Lease can be created, `fencelock check` fails. Everything that needs a new helper Lease
+/// (an extra Lease that belongs to a lock) fails too: `once_per`, listing the candidates of an
+/// election, and the claim with which an overtaken waiter asks other clients to let it go first.
 ///
 /// Without `create`, the client cannot read the server's clock either, because that takes a dry run
 /// of a create. It warns once. To replace a dead holder, a caller then needs a wait that is longer
-/// than the ttl. A new process does not see that the time of `keep_for` or of a job's note has
-/// expired, and fencing tokens can repeat after a restore from a backup.
+/// than the ttl. A new process does not see that a `keep_for`, or a helper entry with the state of
+/// a scheduled job, has expired, and fencing tokens can repeat after a restore from a backup.
 ///
 /// # Load on the API server
 ///
@@ -68,10 +68,10 @@ use crate::turns::Turns;
 /// # Failures
 ///
 /// - After a holder has died, or the period of a `keep_for` has passed, a process that was not
-///   waiting finds the lock busy for up to the margin plus 2 s. If the holder's wall clock was
-///   ahead, that adds to the delay, but no process waits longer than one ttl.
-/// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. So does
-///   this library if the `spec` has a `renewTime`.
+///   waiting finds the lock busy for up to the margin (see `with_margin`) plus 2 s. If the holder's
+///   wall clock was ahead, that adds to the delay, but no process waits longer than one ttl.
+/// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. If the
+///   `spec` has a `renewTime`, this library sees a wrong holder too.
 /// - The application's own client may retry a request. So each write that it reports as failed has
 ///   an unknown outcome, even a rejected one.
 #[derive(Debug)]
@@ -80,8 +80,8 @@ pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
 lock_record::forward_backend!(KubernetesBackend);
 
 impl KubernetesBackend {
-    /// Uses a client of the application, such as a `kube::Client` of any version. It sends nothing
-    /// yet.
+    /// Creates a backend on a client that the application provides, such as a `kube::Client` of any
+    /// version. It sends nothing yet.
     ///
     /// `send` gets a clone of `client`, and a request with a path but without a server. It adds the
     /// server and the credentials, and returns the response with its body unread. The backend
@@ -89,7 +89,8 @@ impl KubernetesBackend {
     ///
     /// **Warning:** the client may retry requests, so a rejected release may have been applied. If
     /// a holder has lost its lock unnoticed, and others have written the Lease four times since,
-    /// `run` logs a warning and does not return `Lost`. A backend for a URL reports that loss.
+    /// `run` logs a warning and does not return `Lost`. A backend that was created from a URL
+    /// reports that loss.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;
@@ -135,11 +136,12 @@ impl KubernetesBackend {
         self
     }
 
-    /// The tolerated clock skew between the API servers. Default: 2 s.
+    /// Sets the *margin*: the tolerated clock skew between the API servers. Default: 2 s.
     ///
     /// **Warning:** with a greater skew, a lock can have two holders.
     ///
-    /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
+    /// The client reads the server's clock once a minute, which adds a round trip to the attempt
+    /// that triggers the read.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))
@@ -150,8 +152,9 @@ impl KubernetesBackend {
     ///
     /// If all clients use this, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use it for jobs. A new process must wait for the whole time of a
-    /// `keep_for`, and `once_per` fails with `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use this option for scheduled jobs. A new process must wait for the
+    /// whole duration of a `keep_for`, even if that has already passed, and `once_per` fails with
+    /// `LockError::Invalid` after six periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

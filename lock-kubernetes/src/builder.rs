@@ -46,7 +46,8 @@ impl KubernetesBackend {
 }
 
 impl KubernetesBackendBuilder {
-    /// For `fencelock::Connector`, which gives a password to all stores. Kubernetes takes none.
+    /// For `fencelock::Connector`, which gives a password to all stores. This store takes no
+    /// password, so this method does nothing.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self

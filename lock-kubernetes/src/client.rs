@@ -204,7 +204,7 @@ impl Connect for Cluster {
         }
     }
 
-    /// The certificate of a credential plugin expires.
+    /// Returns `false` once the client certificate from a credential plugin has expired.
     fn is_usable(&self, connection: &Connection) -> bool {
         let end = *connection.client.valid_until();
         end.is_none_or(|end| SystemTime::from(end).elapsed().is_err())

@@ -1,4 +1,5 @@
-//! The servers that kubectl reaches without the proxy. kube ignores `NO_PROXY`.
+//! Decides whether to bypass the proxy for an API server, as kubectl does. The `kube` crate itself
+//! ignores `NO_PROXY`.
 
 use std::net::IpAddr;
 

@@ -1,8 +1,9 @@
 //! Limits the requests in flight, and honours `Retry-After`.
 //!
-//! API Priority and Fairness gives a client a number of seats, and rejects the requests beyond
-//! them. A rejected request keeps its permit for a second. So the number of requests in flight
-//! falls to the number of seats, and those continue at full speed.
+//! The API server's flow control (API Priority and Fairness) gives a client a number of *seats* for
+//! concurrent requests, and rejects the requests beyond them. Each request here needs a permit of a
+//! semaphore, and a rejected request keeps its permit for a second. So the number of requests in
+//! flight falls to the number of seats, and the remaining requests continue at full speed.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};

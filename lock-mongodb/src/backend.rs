@@ -43,7 +43,7 @@ use crate::url::Url;
 /// about as much as a write.
 ///
 /// While a backend has waiters, one change stream wakes them. It reports the writes of all locks at
-/// first, and after about 10 s only those that the process waits for.
+/// first, and after about 10 s only the writes of the locks that the process waits for.
 ///
 /// # Failures
 ///
@@ -107,8 +107,8 @@ impl MongodbBackend {
     ///
     /// Each client checks the collection before its first lock. A collection is unsafe for locks if
     /// it is a view, is a time series or is capped. It is also unsafe if it has a collation, a
-    /// unique index, or a TTL index other than this one. With a collation, for example, `Job` and
-    /// `job` would be one lock.
+    /// unique index, or a TTL index other than the one that this method creates. With a collation,
+    /// for example, `Job` and `job` would be one lock.
     ///
     /// # Errors
     ///
@@ -172,10 +172,11 @@ impl MongodbBackendBuilder {
         self
     }
 
-    /// The maximum clock skew between the servers of the deployment. Default: 2 s. The lock of a
-    /// dead holder stays busy for up to this time after its ttl.
+    /// Sets the maximum clock skew between the servers of the deployment. Default: 2 s. The lock of
+    /// a dead holder stays busy for up to this time after its ttl.
     ///
-    /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
+    /// The client reads the server's clock once a minute, which adds a round trip to the attempt
+    /// that triggers the read.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self

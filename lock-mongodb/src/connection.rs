@@ -2,8 +2,8 @@
 //!
 //! The driver finds the members, follows a failover and pools its connections. But it has no socket
 //! timeout, its futures must not be dropped, and it keeps its first password. So each request is a
-//! detached task on the connection thread, and the kit replaces the client as a whole when it is
-//! unresponsive or fails.
+//! detached task on the connection thread, and `Reconnecting` of lock-core replaces the client as a
+//! whole when it is unresponsive or fails.
 
 use std::fmt;
 use std::sync::Arc;
@@ -279,7 +279,7 @@ fn why_unreachable(
             return error;
         }
         let member = address(server.address());
-        let error = error.with_prefix(format_args!("the replica set names its member {member}"));
+        let error = error.with_prefix(format_args!("cannot reach replica set member {member}"));
         error.with_advice("make that address reachable, or add directConnection=true to the URL")
     });
     match errors.max_by_key(is_permanent) {

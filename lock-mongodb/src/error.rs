@@ -87,7 +87,7 @@ fn from_io(error: &io::Error) -> BackendError {
     match error.kind() {
         // rustls reports all its errors with this kind.
         io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS failed: {error}"))
-            .with_advice("name the server's CA in tlsCAFile, and a host of its certificate")
+            .with_advice("name the server's CA in tlsCAFile, and use a host in its certificate")
             .with_cause(Tls),
         io::ErrorKind::ConnectionRefused => BackendError::transient(error.to_string()),
         _ => BackendError::unknown(format!("the connection failed: {error}")),
@@ -118,7 +118,7 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
         121 => (
             Permanent,
             "the collection's validator rejected the document",
-            "remove it with collMod",
+            "remove the validator with collMod",
         ),
         322 | 498_870 => (
             Permanent,

@@ -1,8 +1,8 @@
 //! The collection as a `RecordStore`.
 //!
-//! A connection of the driver carries one command at a time. So all reads and writes go through
-//! batches, even a single one: the renewals of any number of locks then need one connection, one
-//! round trip and one wait for the majority.
+//! A connection of the driver carries one command at a time. So all reads and writes are sent in
+//! batches, even if a batch has only one request: the renewals of any number of locks then need one
+//! connection, one round trip and one wait for the majority.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -36,8 +36,8 @@ use crate::url::{Mode, Url};
 /// that are ready together, such as renewals, share a statement, up to 128 at a time. A login may
 /// take 15 s, and more after a timeout.
 ///
-/// If the server rejects a login because it has too many connections, that process closes the
-/// connections of its own waiters. Other processes keep theirs.
+/// If the server rejects a login because it has too many connections, the rejected process closes
+/// the connections of its own waiters. The waiters of other processes keep their connections.
 ///
 /// The client disconnects from a server that is `read_only`, even if its account could still write
 /// there, and from a server that returns an unknown error code. Each write reads `read_only`, so
@@ -52,7 +52,8 @@ use crate::url::{Mode, Url};
 /// in the queue can delay a grant, but cannot cause a second holder. The first waiter learns of a
 /// release immediately, or within 250 ms.
 ///
-/// - Holders keep up to two of the connections for waiters.
+/// - A holder that had to wait can keep its connection, to signal its release to the next waiter.
+///   Holders keep at most two of the waiters' connections.
 /// - A waiter can be overtaken until its connection is open.
 /// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll outside the
 ///   queue.
@@ -175,9 +176,9 @@ impl MysqlBackend {
 /// `required` always checks the certificate. So it needs `ssl-ca` if the server uses the
 /// certificate that MySQL generates for itself.
 ///
-/// After a failed TLS handshake the client backs off, because the server blocks a host after 100 of
-/// them. The delay doubles up to 15 minutes, so it can take that long to notice a corrected
-/// certificate.
+/// After a failed TLS handshake the client backs off, because the server blocks a host after 100
+/// failed handshakes. The delay doubles up to 15 minutes, so it can take that long to notice a
+/// corrected certificate.
 #[derive(Clone)]
 #[must_use = "it does nothing until `connect` or `connect_lazy` is called"]
 pub struct MysqlBackendBuilder {
@@ -198,10 +199,11 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// The maximum clock skew between the servers of a failover. Default: 2 s. The lock of a dead
-    /// holder stays busy for up to this time after its ttl.
+    /// Sets the maximum clock skew between the servers of a failover. Default: 2 s. The lock of a
+    /// dead holder stays busy for up to this time after its ttl.
     ///
-    /// The client reads the server's clock once a minute, which adds a round trip to that attempt.
+    /// The client reads the server's clock once a minute, which adds a round trip to the attempt
+    /// that triggers the read.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self

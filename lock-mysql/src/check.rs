@@ -10,8 +10,9 @@ impl MysqlBackend {
     /// Returns the statement that checks a lock in a transaction of any client. `lock` is
     /// `guard.loss()` or `term.loss()`.
     ///
-    /// If the verdict is `Ok`, no other holder gets the lock before the transaction ends. For a
-    /// reader, no writer gets it. The transaction must be on the server of the locks.
+    /// If the statement's `verdict` returns `Ok`, no other holder gets the lock before the
+    /// transaction ends. If the checked lock is a read lock, no writer gets the lock until then.
+    /// The transaction must be on the server of the locks.
     ///
     /// Run it **just before `COMMIT`**. It locks the row, so renewals fail meanwhile, and a long
     /// transaction could lose its lock. A release fails after 1 s, and finishes in the background

@@ -137,7 +137,7 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1524 => (
             Permanent,
             "the server has not loaded the user's login plugin",
-            "choose another one with ALTER USER",
+            "choose another login plugin with ALTER USER",
         ),
         3955 => (
             Permanent,
@@ -154,7 +154,7 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1047 => (
             Unknown,
             "the node is not ready, for example because it has left its cluster",
-            "name a node of the primary component",
+            "connect to a node of the cluster's primary component",
         ),
         _ => (
             Unknown,

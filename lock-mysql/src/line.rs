@@ -1,6 +1,7 @@
 //! One waiter in the server's queue for a named lock, on a connection of its own.
 //!
-//! Each lock has two named locks. They decide only the order, and the row decides the holder.
+//! Each lock uses two of MySQL's named locks (`GET_LOCK`), which we call the *turn* and the *bell*.
+//! They decide only the order of the waiters. The lock's row in the table decides the holder.
 //!
 //! - The first waiter has the *turn*. The others wait for it in `GET_LOCK`, in FIFO order. While a
 //!   waiter has the turn, other attempts find the lock busy.
@@ -14,7 +15,7 @@
 //!
 //! The names are a stored format. The turn is `fence:t:` and the SHA-224 of
 //! `<database>/<table>/<key>`. The bell is `fence:b:` and the SHA-224 of the turn's name and the
-//! holder's last fencing token. A holder keeps it for up to 30 s.
+//! holder's last fencing token. A holder keeps the bell for up to 30 s.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Up to eight connections take statements from one queue, on the connection thread. A statement
 //! runs to completion even if its caller is cancelled, so a timeout does not close a connection.
-//! The kit replaces an unresponsive pool as a whole.
+//! `Reconnecting` of lock-core replaces an unresponsive pool as a whole.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,8 +1,8 @@
 //! The queue places of this client's waiters, and the few connections on which they wait.
 //!
 //! A waiter gets a place with its first busy response, and a `Line` (a session in the server's
-//! queue) with its second. If no connection is free, it gets no place. It then ignores the order,
-//! because it would starve otherwise.
+//! queue) with its second busy response. If no connection is free, the waiter gets no place. It
+//! then ignores the order, because it would starve otherwise.
 //!
 //! An election candidate gets no place, because its `GET_LOCK` would run for months, and backup
 //! tools abort while a long statement runs.

@@ -1,8 +1,8 @@
 //! Wakes subscribers when the row of a lock has changed.
 //!
 //! MySQL has no notifications, so one task polls the versions of the watched rows over the pool.
-//! Rows that are due together share a statement. The interval of a row grows with the time for
-//! which it has been watched, so the delay stays a small part of the wait.
+//! Rows that are due together share a statement. The polling interval of a row grows with the time
+//! for which it has been watched, so the delay stays a small part of the wait.
 
 use std::collections::HashMap;
 use std::pin::pin;

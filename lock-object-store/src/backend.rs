@@ -27,22 +27,23 @@ use crate::store::Objects;
 ///
 /// # The bucket
 ///
-/// Connecting tests the server with five writes to *probe objects*, and rejects a server that
-/// handles their preconditions incorrectly. Clients also write probe objects to read the server's
-/// clock. A bucket policy that requires conditional writes works. Such servers and policies are
-/// tested only with mocks.
+/// Connecting tests the server with five writes to *probe objects* (objects that belong to no
+/// lock), and rejects a server that handles their preconditions incorrectly. Clients also write
+/// probe objects to read the server's clock. A bucket policy that requires conditional writes
+/// works. Such servers and policies are tested only with mocks.
 ///
 /// No client deletes an object, but GCS needs `storage.objects.delete` to replace one. Without
 /// `s3:ListBucket`, S3 responds with "access denied" for a missing object, so connecting fails.
 ///
 /// A lifecycle rule for current objects must keep them for longer than the time of each `keep_for`
 /// and `--every`, and for longer than two periods of each `once_per`. Otherwise a job runs again.
-/// The history of a job needs 30 days, or 62 if the job is monthly. If the object of a held lock is
-/// deleted, its holder notices the loss at its next renewal.
+/// To preserve the history of a job, the rule must keep objects for 30 days, or for 62 days if the
+/// job is monthly. If the object of a held lock is deleted, its holder notices the loss at its next
+/// renewal.
 ///
-/// MinIO accepts a conditional write to a missing object. So the client reads before each write
-/// there, and `fencelock check` reports it. If the object is deleted between the read and the
-/// write, a renewal brings the lock back.
+/// MinIO accepts a conditional write to a missing object. So on MinIO the client reads before each
+/// write, and `fencelock check` reports this flaw of the server. If the object is deleted between
+/// the read and the write, a renewal brings the lock back.
 ///
 /// # Requests
 ///
@@ -64,13 +65,14 @@ pub struct ObjectStoreBackend(pub(crate) RecordBackend<Objects>);
 lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
-    /// Uses `folder` in a store of the application. Checks with five writes to probe objects that
-    /// the server honours preconditions. The backend never reconnects or reconfigures the store.
+    /// Creates a backend that keeps its locks in `folder` of an `ObjectStore` that the application
+    /// provides. Checks with five writes to probe objects that the server honours preconditions.
+    /// The backend never reconnects or reconfigures the store.
     ///
     /// **Warning:** the store may retry requests, so a rejected release may have been applied. If a
     /// holder has lost its lock unnoticed, and others have written the object four times since,
-    /// `run` logs a warning and does not return `Lost`. A backend for a URL reports that loss,
-    /// unless it had to retry the release.
+    /// `run` logs a warning and does not return `Lost`. A backend that was created from a URL
+    /// reports that loss, unless it had to retry the release.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;
@@ -118,13 +120,13 @@ impl ObjectStoreBackend {
         })
     }
 
-    /// The tolerated clock skew between the store's servers. Default: 2 s.
+    /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
     /// **Warning:** with a greater skew, a lock can have two holders.
     ///
-    /// The client reads the server's clock once a minute, which adds up to two round trips to that
-    /// attempt. Timestamps have whole seconds, so an expired lock stays busy for up to the margin
-    /// plus 2 s.
+    /// The client reads the server's clock once a minute, which adds up to two round trips to the
+    /// attempt that triggers the read. Timestamps have whole seconds, so an expired lock stays busy
+    /// for up to the margin plus 2 s.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))
@@ -136,14 +138,15 @@ impl ObjectStoreBackend {
     ///
     /// If all clients use this, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use it for jobs. A new process must wait for the whole time of a
-    /// `keep_for`, and `once_per` fails with `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use this option for scheduled jobs. A new process must wait for the
+    /// whole duration of a `keep_for`, even if that has already passed, and `once_per` fails with
+    /// `LockError::Invalid` after six periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())
     }
 
-    /// For `fencelock::Connector`. An object store has no wake-ups anyway.
+    /// Does nothing, because an object store has no wake-ups. It exists for `fencelock::Connector`.
     #[doc(hidden)]
     #[must_use]
     pub const fn without_wakeups(self) -> Self {

@@ -66,7 +66,8 @@ impl ObjectStoreBackendBuilder {
         self
     }
 
-    /// For `fencelock::Connector`, which gives a password to all stores. The clouds take none.
+    /// For `fencelock::Connector`, which gives a password to all stores. Object stores take no
+    /// password, so this method does nothing.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self

@@ -14,8 +14,9 @@ use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 /// Runs each request in a task that continues if its caller is cancelled, at most
 /// [`REQUESTS_AT_ONCE`] at a time. Dropping this value cancels the tasks.
 ///
-/// Store it next to the client, in the connection of [`send_over`](crate::send_over). That function
-/// replaces an unresponsive client, which cancels the requests that would hang forever.
+/// Keep this value in the same struct as the library's client, and use that struct as the
+/// connection of [`send_over`](crate::send_over). That function replaces an unresponsive client,
+/// which cancels the requests that would hang forever.
 #[derive(Debug)]
 pub struct DetachedRequests {
     permits: Arc<Semaphore>,

@@ -22,8 +22,8 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
     /// An open stream. Dropping it closes the stream.
     type Stream: Send;
 
-    /// Whether the store implements [`open_for`](Self::open_for). The future of any method may
-    /// then be dropped. Default: `false`.
+    /// Whether the store implements [`open_for`](Self::open_for). If this is `true`, the future of
+    /// any method of this trait may be dropped before it completes. Default: `false`.
     const FILTERS: bool = false;
 
     /// Opens a stream that reports every later write. The implementation must apply its own
@@ -55,7 +55,7 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 ///
 /// If the feed [filters](ChangeFeed::FILTERS), the task narrows its stream to the keys in use once
 /// per [`REQUEST_LIMIT`]. A subscription to another key starts a stream without a filter. So any
-/// number of short waits causes at most two new streams in that time.
+/// number of short waits causes at most two new streams per `REQUEST_LIMIT`.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 
@@ -82,7 +82,8 @@ struct Task {
 type Status = Option<Result<(), BackendError>>;
 
 impl<F: ChangeFeed> FeedWakeups<F> {
-    /// The task runs on `runtime`. It sends nothing before the first subscription.
+    /// Creates the wake-ups for `feed`. The task that reads the stream runs on `runtime`, and
+    /// starts with the first subscription.
     pub fn new(feed: F, runtime: SharedRuntime) -> Self {
         Self(Arc::new(Shared {
             feed,

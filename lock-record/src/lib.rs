@@ -65,8 +65,8 @@ pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 /// Returns 64 random bits, for a store that has no versions of its own. A key then never has the
 /// same version twice, not even after its record was deleted.
 ///
-/// They come from the operating system, because a seeded generator or a forked process would repeat
-/// them.
+/// The bits come from the operating system, because a seeded generator or a forked process would
+/// repeat them.
 ///
 /// # Errors
 ///

@@ -25,7 +25,7 @@ use lock_core::backend::{BackendError, BackendErrorKind, Capabilities, LockKey, 
 ///    has restarted. Otherwise an old write could replace the entry of a new holder.
 ///
 /// The third rule applies only to a store with a [clock](Self::now). `backend_tests!` of
-/// `lock-testkit` tests all of them, and
+/// `lock-testkit` tests all six rules, and
 /// [`RecordBackend::check_contract`](crate::RecordBackend::check_contract) the first three. A key
 /// has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
 #[async_trait]
@@ -37,11 +37,12 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// Returns the record of `key`, or `None` if there is none.
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<Self::Version>>, BackendError>;
 
-    /// Writes the record of `key` if it has the version `expected`, and returns the new version.
-    /// With `None`, the record must not exist.
+    /// Writes the record of `key` if it has the version `expected`, and returns the new version. If
+    /// `expected` is `None`, the record must not exist yet.
     ///
-    /// Returns `Ok(None)` if the store rejects the write. A client that retries requests may also
-    /// return this after its first copy was applied, and so may a batch that was partly applied.
+    /// Returns `Ok(None)` if the store rejects the write. `Ok(None)` is also allowed if the write
+    /// may have been applied: when the client has retried a request whose first copy succeeded, or
+    /// when the write belongs to a batch that was partly applied.
     async fn write(
         &self,
         key: &LockKey,
@@ -93,8 +94,8 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         }]
     }
 
-    /// Wakes the subscribers of a key after each write of its record. The default is `None`, and
-    /// waiters then poll.
+    /// Returns the store's source of wake-ups, which must wake the subscribers of a key after each
+    /// write of its record. The default is `None`, and waiters then poll.
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
         None
     }
@@ -103,17 +104,19 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// store returned `version`. An attempt is then granted only if it has a
     /// [`place`](lock_core::AcquireRequest::place). The default is `false`.
     ///
-    /// For the version of a write, `true` only makes the next attempt read the record.
+    /// If `version` came from a write and not from a read, `true` does not make the next attempt
+    /// busy. It only makes that attempt read the record again.
     fn is_reserved(&self, version: &Self::Version) -> bool {
         let _ = version;
         false
     }
 
     /// The capabilities that depend on the store: `survives_restart`, `any_runtime`, `one_machine`,
-    /// `pause` and `merged_renewals`. The backend decides the others. The default declares none.
+    /// `pause` and `merged_renewals`. `RecordBackend` decides all other capabilities. The default
+    /// implementation declares no capability.
     ///
     /// With `merged_renewals`, the backend starts all writes of a call concurrently, and the store
-    /// must send them together. Otherwise 32 are in flight at a time.
+    /// must send them together. Without it, at most 32 renewals are in flight at a time.
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
     }
@@ -175,12 +178,13 @@ pub struct Stored<V> {
     pub version: V,
     /// When the store wrote this version.
     pub written: Option<Stamp>,
-    /// Set if another lock library has written the record after `text`.
+    /// The write of another lock library, if that library has changed the record since `text` was
+    /// written.
     pub foreign: Option<ForeignWrite>,
 }
 
 impl<V> Stored<V> {
-    /// A version that no other library has written.
+    /// Creates a version of a record that no other lock library has written.
     pub const fn new(text: Option<String>, version: V, written: Option<Stamp>) -> Self {
         Self {
             text,
@@ -190,7 +194,8 @@ impl<V> Stored<V> {
         }
     }
 
-    /// Sets the write that another lock library has made.
+    /// Sets `foreign`, which reports that another lock library has changed the record since `text`
+    /// was written.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Option<ForeignWrite>) -> Self {
         self.foreign = foreign;
@@ -206,15 +211,15 @@ impl<V> Debug for Stored<V> {
     }
 }
 
-/// A write of another lock library, on a store with a layout that libraries share. Its holder
-/// replaces all entries.
+/// A change that another lock library has made to a record, on a store where several libraries
+/// share one record format. The holder that this write names replaces all entries of the lock.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignWrite {
     /// The name of the holder, which others see as its label. `None` after a release.
     pub holder: Option<String>,
     /// How long the holder has the lock, counted from this write.
     pub ttl: Duration,
-    /// A text that changes with each renewal.
+    /// An identifier of this write. It must change each time the other library renews the lock.
     pub id: String,
 }
 

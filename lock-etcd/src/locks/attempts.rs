@@ -167,7 +167,9 @@ impl Store {
                 .await?
             {
                 Outcome::Applied(put) if is_spare && put.term() != term => {
-                    return Err(BackendError::unknown("etcd has changed its leader"));
+                    return Err(BackendError::unknown(
+                        "etcd's leader changed during the attempt",
+                    ));
                 }
                 Outcome::Applied(put) => {
                     if line.own.is_some() {

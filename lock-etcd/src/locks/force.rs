@@ -1,5 +1,5 @@
-//! Releases a lock by force. The keys of waiters stay: an old `etcdctl lock` does not notice that
-//! its key is gone.
+//! Releases a lock by force. The keys of waiters are not deleted, because an old version of
+//! `etcdctl lock` would not notice that its key is gone.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};

@@ -1,4 +1,4 @@
-//! Describes the holders of a lock. Each remaining time costs a request.
+//! Describes the holders of a lock. Reading the remaining time of a holder costs one request.
 
 use std::collections::HashSet;
 use std::time::Duration;

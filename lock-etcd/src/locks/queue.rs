@@ -3,9 +3,13 @@
 //! A first attempt writes nothing. The waiter joins the queue when it subscribes, or with its next
 //! attempt.
 //!
-//! Clients without the queue race with its first waiter. If one of them wins, that waiter writes a
-//! barrier, and gets the next turn. If they keep losing, they *claim* a turn under a helper key. A
-//! waiter that finds a claim joins only after the claim is gone, so the queue drains.
+//! Clients that do not use the queue race with its first waiter. If such a client wins, the first
+//! waiter writes a *barrier*, so that it gets the lock next. A barrier is a waiter's key in the
+//! lock's own directory, where it also blocks those clients.
+//!
+//! If such a client keeps losing, it writes a *claim*: an entry under a helper key that asks others
+//! to let it go first. A new waiter that finds a claim joins the queue only after the claim is
+//! gone, so the queue drains.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;

@@ -1,16 +1,20 @@
-//! Renewals. The usual one reads the entry and keeps its lease alive, and writes nothing.
+//! Renewals. A normal renewal reads the entry and keeps its etcd lease alive, and writes nothing.
 //!
 //! The entry moves to a new lease if it needs another ttl, because a lease's ttl cannot change. It
 //! also moves if etcd has a new leader: see [`leases`](super::leases).
 //!
-//! A move can arrive late, when its lease has almost expired. These rules make it harmless:
+//! The request that moves an entry can arrive late, when the new lease has almost expired. These
+//! rules make it harmless:
 //!
-//! 1. A move first marks the entry as *fixed*, and only then gets its lease.
-//! 2. Each renewal of a fixed entry writes it, so that earlier moves fail their condition.
+//! 1. A move first marks the entry as *fixed*, which means that no renewal may keep its lease
+//!    alive. Only then does the move request the new lease.
+//! 2. Each renewal of a fixed entry rewrites the entry, so that the transaction of an earlier move
+//!    fails its condition.
 //! 3. A move that must not shorten the entry uses at least the ttl of the grant. So the entry lasts
 //!    long enough for a concurrent renewal that has read the entry before the mark.
 //!
-//! An entry that only has an old term needs no mark, because each renewal writes it anyway.
+//! An entry that moves only because its lease is from an earlier Raft term is not marked as fixed,
+//! because each renewal rewrites such an entry anyway.
 
 use futures_util::future::join_all;
 use lock_core::backend::{BackendError, Moment, Ownership, Renew, RenewRequest};

@@ -2,8 +2,8 @@
 //!
 //! Each waiter reads once a second, so reading the whole queue would make the traffic grow with the
 //! square of the waiters. Part of the queue can be enough to prove that the lock has no room,
-//! because more waiters can only reduce the room. If it is not enough, all waiters before the
-//! caller are read.
+//! because more waiters can only reduce the room. If that part does not prove it, the client reads
+//! all waiters before the caller.
 
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 

@@ -24,7 +24,8 @@
 //! | `GRANTED` | the time of the grant since 1970. For information only |
 //! | `PLACE` | `TIME.CLIENT.NUMBER` in hex. Waiters are served in the order of these texts. |
 //!
-//! A wake-up is a line with a `PLACE` in the client's pipe. Each release wakes all watchers.
+//! A wake-up is a line with a `PLACE` in the client's pipe. A *watcher* is a subscriber that is not
+//! in the queue. Each release wakes all watchers.
 //!
 //! Bytes after the body are ignored. A file of spaces or zeros is empty.
 //!

@@ -1,4 +1,4 @@
-//! The last view of each key, in bounded memory.
+//! A bounded cache of the last record that this client has read or written for each key.
 
 use std::collections::HashMap;
 use std::mem;

@@ -1,4 +1,5 @@
-//! Bounds of the store's clock, from a sample and from the time since then.
+//! Computes a lower and an upper bound of the store's current time, from one reading of its clock
+//! and the local time that has passed since.
 
 use std::sync::Mutex;
 use std::time::Duration;

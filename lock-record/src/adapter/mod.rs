@@ -64,7 +64,7 @@ impl<S: RecordStore> RecordBackend<S> {
         }
     }
 
-    /// The tolerated clock skew between the store's servers. Default: 2 s.
+    /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
     /// **Warning:** with a greater skew, a lock can have two holders.
     #[must_use]
@@ -74,8 +74,8 @@ impl<S: RecordStore> RecordBackend<S> {
     }
 
     /// Treats an entry as expired only after this client has watched it for its whole ttl. Use this
-    /// for a store whose clock may jump. A single attempt then never gets the lock of a holder that
-    /// died, nor one that was kept for a period.
+    /// for a store whose clock may jump. A single attempt then never gets a lock whose entry has
+    /// expired without a release, as after the death of its holder or after `keep_for`.
     #[must_use]
     pub const fn without_stamps(mut self) -> Self {
         self.margin = None;
@@ -94,7 +94,7 @@ impl<S: RecordStore> RecordBackend<S> {
         &self.store
     }
 
-    /// The store, to change its settings.
+    /// Returns a mutable reference to the store, to change its settings.
     pub const fn store_mut(&mut self) -> &mut S {
         &mut self.store
     }
@@ -173,8 +173,9 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// For `backend_tests!`: how much later than its ttl an entry may expire by the store's clock,
-    /// if that is used, and whether the store can report that a write was definitely rejected.
+    /// Returns two facts for `backend_tests!`. The first is how much later than its ttl an entry
+    /// may expire, or `None` if the store's clock is not used. The second is whether the store can
+    /// report that a write was definitely rejected.
     #[doc(hidden)]
     pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);

@@ -1,4 +1,5 @@
-//! Combines the pending steps of one client's tasks for a key into one compare-and-swap.
+//! Batches concurrent requests: when several tasks of one client acquire, renew or release the same
+//! key, the requests of each kind share one compare-and-swap.
 
 use std::collections::HashMap;
 use std::time::Duration;

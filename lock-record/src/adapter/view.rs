@@ -3,11 +3,12 @@
 //! An entry has expired when one of two lower bounds of its age reaches its ttl:
 //!
 //! - the time for which this client has seen the same write of the entry
-//! - the store's time minus the timestamp of that write, minus the margin
+//! - the store's time minus the timestamp of that write, minus the margin (the tolerated clock
+//!   skew)
 //!
-//! The holder counts its deadline from before its request, so both bounds reach the ttl later. A
-//! takeover is a compare-and-swap against the version in which the entry has expired, so it fails
-//! after a renewal.
+//! The holder counts its deadline from before it sent its request, so both bounds reach the ttl
+//! only after that deadline. A takeover is a compare-and-swap against the version in which the
+//! entry has expired, so it fails after a renewal.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Mutex, OnceLock};

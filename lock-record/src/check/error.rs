@@ -24,8 +24,8 @@ pub enum CheckError {
     /// Several concurrent writes with the same version are accepted.
     #[error("the store accepts several simultaneous writes with the same version")]
     NotAtomic,
-    /// The store has a clock, but a write has no timestamp, or one that is not from the time of the
-    /// write.
+    /// The store has a clock, but a write has no timestamp, or its timestamp is not from the time
+    /// of the write.
     #[error("the timestamp of a write is not the store's time during that write")]
     WrongStamp,
     /// The store's clock runs faster than that of this machine, or is coarser than its declared

@@ -1,4 +1,4 @@
-//! A size limit for the files that a client library would read without one.
+//! Checks the size of a file before a client library reads it without a size limit.
 
 use std::fs::{self, File, Metadata};
 use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
@@ -7,11 +7,11 @@ use std::path::Path;
 /// A kubeconfig file with thousands of clusters is about a tenth of this size.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Rejects a huge file, or an endless device such as `/dev/zero`. It blocks.
+/// Rejects a huge file, or an endless device such as `/dev/zero`. This function does blocking I/O.
 ///
 /// A pipe or a terminal always passes, because reading it would consume the input that the client
-/// library needs. So does a file that cannot be read, which that library reports if it needs the
-/// file.
+/// library needs. A file that cannot be read passes too, because the client library reports that
+/// error if it needs the file.
 ///
 /// # Errors
 ///

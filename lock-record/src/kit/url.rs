@@ -23,7 +23,7 @@ pub struct Url {
 }
 
 impl Url {
-    /// Splits `url`, which may have the options `allowed` and `margin`.
+    /// Parses `url`. Its query may contain the option `margin`, and the options named in `allowed`.
     ///
     /// # Errors
     ///
@@ -49,14 +49,14 @@ impl Url {
                 return Err(invalid_url(format!("its options are {allowed} and margin")));
             }
             if value.is_empty() || options.insert(name.to_owned(), decode(value)?).is_some() {
-                return Err(invalid_url(format!("{name} needs one value")));
+                return Err(invalid_url(format!("{name} needs exactly one value")));
             }
         }
         let margin = options
             .get("margin")
             // humantime panics on one particular sum of several parts, which is longer than this.
             .map(|it| humantime::parse_duration(if it.len() > 20 { "" } else { it }));
-        let no_duration = |_| invalid_url("margin is a duration, such as 5s");
+        let no_duration = |_| invalid_url("margin must be a duration, such as 5s");
         Ok(Self {
             scheme: parts.scheme.to_ascii_lowercase(),
             name: decode(parts.hosts)?,

@@ -41,18 +41,19 @@ const TOKENS_END: u64 = 1 << 53;
 /// How often a queued waiter retries.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The time of a step, since 1970. It never decides whether an entry has expired.
+/// The current time for one operation on a `LockState`, as durations since 1970. This time never
+/// decides whether an entry has expired.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
     /// The time that is recorded for a grant.
     pub wall: Duration,
-    /// New fencing tokens are at least this time in microseconds, so they also grow if the state
-    /// is lost.
+    /// The lower bound of new fencing tokens: a new token is at least this time in microseconds. So
+    /// tokens keep growing even if the state of the lock is lost.
     pub token_floor: Duration,
 }
 
 impl Now {
-    /// The time on a store with one clock.
+    /// Uses `wall` both as the time of a grant and as the lower bound of new fencing tokens.
     #[must_use]
     pub const fn at(wall: Duration) -> Self {
         Self {
@@ -62,12 +63,14 @@ impl Now {
     }
 }
 
-/// The result of a step.
+/// The result of a *step*, which is one operation on a `LockState`: the response, and what the
+/// store must do next.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 #[must_use]
 pub struct Step<T> {
-    /// The response to the request. If the state has changed, it is valid only after the write.
+    /// The response to the request. If the state has changed, the response is valid only after the
+    /// store has written the state.
     pub answer: T,
     /// Whether the store must write the state.
     pub is_changed: bool,
@@ -100,8 +103,8 @@ impl<T> Step<T> {
 impl<N: Default> LockState<N> {
     /// Applies one attempt, or a hand-over.
     ///
-    /// A store with a queue returns a place from `new_place` that sorts after the earlier ones. The
-    /// waiter enters the queue with its next attempt, when it has subscribed.
+    /// If the store has a queue, `new_place` must return a place that sorts after all earlier
+    /// places. The waiter enters the queue with its next attempt, when it has subscribed.
     ///
     /// # Errors
     ///

@@ -11,8 +11,9 @@ use lock_core::backend::force::{
 use super::{Entry, LockState, Now, Step, Waiter, stranger};
 
 impl<N: Default> LockState<N> {
-    /// The holders and the waiters at `wall`, the time since 1970. A store without a queue replaces
-    /// the waiters with `None`.
+    /// Describes the holders and the waiters. `wall` is the current time since 1970, and determines
+    /// the age of each holder. A store without a queue must replace the waiters in the result with
+    /// `None`.
     #[must_use]
     pub fn details(&self, wall: Duration) -> LockDetails {
         let holder = |entry: &Entry<N>| {
@@ -27,8 +28,8 @@ impl<N: Default> LockState<N> {
         LockDetails::new(self.entries.iter().map(holder).collect(), Some(waiters))
     }
 
-    /// Removes the entries that match `condition`. If none is left, reserves a greater fencing
-    /// token.
+    /// Removes the entries that match `condition`. If that removes the last entry, also reserves a
+    /// greater fencing token.
     ///
     /// # Errors
     ///

@@ -8,12 +8,12 @@ use lock_core::fencing::FencingRange;
 
 /// The entries, the waiters and the fencing tokens of one lock, at one instant.
 ///
-/// `N` is the store's own data for each entry. The rules preserve it, and a new entry has the
-/// default.
+/// `N` is the store's own data for each entry. Operations on the state preserve this data, and a
+/// new entry has `N::default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockState<N> {
-    /// The newest block of tokens. It is kept after a release.
+    /// The range of fencing tokens that was reserved last. It is kept after a release.
     pub tokens: Option<FencingRange>,
     /// One entry for each holder.
     pub entries: Vec<Entry<N>>,
@@ -35,7 +35,8 @@ pub struct Entry<N> {
     pub remaining: Remaining,
     /// The time of the grant, since 1970. For information only.
     pub granted: Duration,
-    /// Whether the step has set `remaining`. The store then counts it from its write.
+    /// Whether the current operation has set `remaining`, by a grant or a renewal. The store must
+    /// then count the remaining time from the moment at which it writes the state.
     pub is_set: bool,
     /// The store's own data.
     pub notes: N,
@@ -57,12 +58,12 @@ pub struct Waiter {
     pub place: Place,
     /// The maximum number of holders that this waiter allows, including itself.
     pub at_most: u32,
-    /// The time after which it is skipped, unless it makes another attempt.
+    /// The time until the waiter loses its place, unless it makes another attempt.
     pub remaining: Duration,
 }
 
 impl Remaining {
-    /// The remaining time on a store with an exact clock.
+    /// Sets both bounds to `time`, for a remaining time that is known exactly.
     #[must_use]
     pub const fn exactly(time: Duration) -> Self {
         Self {
@@ -92,8 +93,9 @@ impl<N> Entry<N> {
     }
 }
 
-/// The owner of an entry that no client of this library has acquired. Other clients see `label`. It
-/// never equals a generated owner, because those always have some bits set.
+/// Returns a placeholder owner for an entry that no client of this library has acquired. Other
+/// clients see `label` as the holder's label. The placeholder's ID is all zeros, so it never equals
+/// a generated owner, which always has some bits set.
 #[must_use]
 pub fn stranger(label: &str) -> Owner {
     Owner::from_exposed(format!("{:032}:{label}", 0))
