@@ -6,12 +6,16 @@ use std::time::Duration;
 /// How long connecting and each answer may take. A busy machine may stop a process for seconds.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The address of the server, and the ttl of a grant.
+/// The address of the server, and the settings of a contestant.
 #[derive(Clone)]
 pub(crate) struct Target {
     /// For a quorum, those of all servers, with spaces between them.
     pub(crate) url: String,
     pub(crate) ttl: Duration,
+    /// For libraries that poll. `None` is the library's default.
+    pub(crate) retry_delay: Option<Duration>,
+    /// Whether other libraries on Redis get a connection with `TCP_NODELAY`.
+    pub(crate) has_nodelay: bool,
 }
 
 impl Target {
@@ -20,6 +24,8 @@ impl Target {
         Self {
             url,
             ttl: Duration::from_secs(30),
+            retry_delay: None,
+            has_nodelay: false,
         }
     }
 
@@ -62,6 +68,9 @@ pub(crate) trait Workload {
     fn add<C: Client>(&mut self);
 }
 
+/// The end of the name of a contestant in [`Again`].
+pub(crate) const AGAIN: &str = ", again";
+
 /// The same contestant a second time. The difference between the two is the error of the
 /// measurement.
 #[derive(Clone)]
@@ -73,7 +82,7 @@ impl<C: Client> Client for Again<C> {
     const SENDS: &[&str] = C::SENDS;
 
     fn name() -> String {
-        format!("{}, again", C::name())
+        C::name() + AGAIN
     }
 
     async fn connect(target: &Target) -> Self {

@@ -117,7 +117,8 @@ impl Client for Raw {
     }
 }
 
-/// distributed-lock, with the default write concern of a replica set: a majority.
+/// distributed-lock, with the default write concern of a replica set: a majority. Its `acquire`
+/// begins with the same single command as its `try_acquire`.
 #[derive(Clone)]
 struct DistributedLock(Database);
 

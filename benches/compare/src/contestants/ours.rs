@@ -179,30 +179,6 @@ impl Client for Lingering {
     }
 }
 
-/// fencelock with `redis`, which releases in the background.
-#[derive(Clone)]
-pub(crate) struct Dropped(Locks);
-
-impl Client for Dropped {
-    type Held = LockGuard;
-
-    fn name() -> String {
-        "fencelock (redis), dropped guard".to_owned()
-    }
-
-    async fn connect(target: &Target) -> Self {
-        Self(OnRedis::connect(target).await.0)
-    }
-
-    async fn take(&self, key: &str) -> LockGuard {
-        take(&self.0, key).await
-    }
-
-    async fn give_back(&self, guard: LockGuard) {
-        drop(guard);
-    }
-}
-
 /// fencelock with `postgres`. `AS_TEXT`: with a client of the application, which gets its
 /// statements as a pooler does.
 #[derive(Clone)]

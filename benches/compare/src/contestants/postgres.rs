@@ -6,6 +6,7 @@ use distributed_lock_core::traits::{DistributedLock as _, LockHandle as _, LockP
 use distributed_lock_postgres::PostgresLockProvider;
 use distributed_lock_postgres::handle::PostgresLockHandle;
 use fencelock::tokio_postgres::{self, NoTls, Statement};
+use sqlx::postgres::PgPoolOptions;
 
 use super::raw::Held;
 use crate::client::{Client, Target};
@@ -139,28 +140,84 @@ impl<const WRITES: bool> Client for Advisory<WRITES> {
     }
 }
 
-/// distributed-lock, which has advisory locks on a connection each.
+/// distributed-lock, which needs a connection for each advisory lock, with a pool of `CONNECTIONS`.
+///
+/// `try_acquire` sends one statement and `acquire` five, so it waits only if the lock is busy.
 #[derive(Clone)]
-pub(crate) struct DistributedLock(Arc<PostgresLockProvider>);
+pub(crate) struct DistributedLock<const CONNECTIONS: u32 = DEFAULT_CONNECTIONS> {
+    for_session: Arc<PostgresLockProvider>,
+    /// For waiting. A lock of the session would need a `COMMIT` between the grant and the work.
+    for_transaction: Arc<PostgresLockProvider>,
+}
 
-impl Client for DistributedLock {
+/// The size of sqlx's pool, unless it is set.
+const DEFAULT_CONNECTIONS: u32 = 10;
+
+impl<const CONNECTIONS: u32> DistributedLock<CONNECTIONS> {
+    async fn wait(&self, key: &str) -> PostgresLockHandle {
+        let lock = self.for_transaction.create_lock(key);
+        lock.acquire(None).await.expect("granted")
+    }
+}
+
+impl<const CONNECTIONS: u32> Client for DistributedLock<CONNECTIONS> {
     type Held = PostgresLockHandle;
 
     fn name() -> String {
-        "distributed-lock".to_owned()
+        match CONNECTIONS {
+            DEFAULT_CONNECTIONS => "distributed-lock".to_owned(),
+            _ => format!("distributed-lock, {CONNECTIONS} connections"),
+        }
     }
 
     async fn connect(target: &Target) -> Self {
-        let provider = PostgresLockProvider::builder().connection_string(&target.url);
-        Self(Arc::new(provider.build().await.expect("a connection")))
+        let options = PgPoolOptions::new()
+            .max_connections(CONNECTIONS)
+            // The test is one more round trip for each lock.
+            .test_before_acquire(false);
+        let pool = options.connect(&target.url).await.expect("a connection");
+        let provider = || PostgresLockProvider::builder().pool(pool.clone());
+        let for_session = provider().build().await;
+        let for_transaction = provider().use_transaction(true).build().await;
+        Self {
+            for_session: Arc::new(for_session.expect("a provider")),
+            for_transaction: Arc::new(for_transaction.expect("a provider")),
+        }
     }
 
     async fn take(&self, key: &str) -> PostgresLockHandle {
-        let lock = self.0.create_lock(key);
-        lock.acquire(None).await.expect("granted")
+        let lock = self.for_session.create_lock(key);
+        match lock.try_acquire().await.expect("a response") {
+            Some(handle) => handle,
+            None => self.wait(key).await,
+        }
     }
 
     async fn give_back(&self, handle: PostgresLockHandle) {
-        handle.release().await.expect("an answer");
+        handle.release().await.expect("a response");
+    }
+}
+
+/// distributed-lock without `try_acquire`, which is a wasted round trip if the lock is busy.
+#[derive(Clone)]
+pub(crate) struct DistributedLockWaiting(DistributedLock);
+
+impl Client for DistributedLockWaiting {
+    type Held = PostgresLockHandle;
+
+    fn name() -> String {
+        "distributed-lock, acquire only".to_owned()
+    }
+
+    async fn connect(target: &Target) -> Self {
+        Self(DistributedLock::connect(target).await)
+    }
+
+    async fn take(&self, key: &str) -> PostgresLockHandle {
+        self.0.wait(key).await
+    }
+
+    async fn give_back(&self, handle: PostgresLockHandle) {
+        self.0.give_back(handle).await;
     }
 }

@@ -132,7 +132,11 @@ fn contestants_on<'a>(server: &PostgresServer, mut pairs: Pairs<'a>) -> Vec<Run<
     let process = server.sql("SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)");
     pairs.server_process = Some(process.parse().expect("a process ID"));
     pairs.target = Target::new(server.url());
-    contestants::on_postgres(&mut pairs);
+    if pairs.tasks == 1 {
+        contestants::on_postgres(&mut pairs);
+    } else {
+        contestants::concurrent_on_postgres(&mut pairs);
+    }
     pairs.runs
 }
 
@@ -163,5 +167,5 @@ fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -
     let mut crowd = working(environment, arguments, url, processes);
     contestants::contended_on_postgres(&mut crowd);
     let title = format!("{name}, 0.5 ms away: {processes} processes work under one lock");
-    rotate_cold(&title, crowd.runs, arguments.repetitions(3))
+    rotate_cold(&title, crowd.runs, arguments.repetitions(5))
 }

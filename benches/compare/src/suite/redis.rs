@@ -59,8 +59,8 @@ pub(super) const ENTRIES: &[Entry] = &[
     },
     Entry {
         name: "redis-dropped",
-        note: "fencelock's guard is dropped, so its release runs in the background. The others \
-               wait for theirs, although a bare client could leave it unawaited too.",
+        note: "A dropped guard releases its lock in the background. The other contestants wait \
+               for their release, although a bare client could leave it unawaited too.",
         run: |environment, arguments| {
             let network = Network::start(environment.server.port());
             let mut pairs = pairs(environment, arguments, 1, Keys::New, 100, TIME);
@@ -76,7 +76,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         note: "fencelock takes and releases locks together that are ready at the same time.",
         run: |environment, arguments| {
             let mut pairs = pairs(environment, arguments, 64, Keys::OneEach, 60, PAIRS);
-            contestants::uncontended(&mut pairs);
+            contestants::concurrent(&mut pairs);
             let repetitions = arguments.repetitions(32);
             rotate("Redis: 64 tasks, a key each", pairs.runs, repetitions)
         },
@@ -94,7 +94,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             let network = Network::start(environment.server.port());
             let mut pairs = pairs(environment, arguments, 64, Keys::OneEach, 20, PAIRS);
             pairs.target = Target::new(network.url.clone());
-            contestants::uncontended(&mut pairs);
+            contestants::concurrent(&mut pairs);
             let title = "Redis, 0.5 ms away: 64 tasks, a key each";
             rotate(title, pairs.runs, arguments.repetitions(20))
         },
@@ -130,7 +130,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             let mut crowd = greedy(environment, arguments, 64);
             crowd.crowd.duration *= 3;
             contestants::lingering(&mut crowd);
-            rotate(title, crowd.runs, arguments.repetitions(4))
+            rotate(title, crowd.runs, arguments.repetitions(5))
         },
         goals: &[
             Goal::of(LINGERING, GRANTS, AtLeast(3.0)).over(RSLOCK),
@@ -315,5 +315,5 @@ fn at_work(
     contestants::contended(&mut crowd);
     let title =
         format!("Redis, {round_trip_ms} ms away: {processes} processes work under one lock");
-    rotate_cold(&title, crowd.runs, arguments.repetitions(3))
+    rotate_cold(&title, crowd.runs, arguments.repetitions(5))
 }

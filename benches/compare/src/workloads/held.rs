@@ -53,7 +53,8 @@ impl Workload for Held<'_> {
             let measured = stopwatch.stop();
             let sent = environment.commands(C::SENDS) - commands;
             let each = "[0-9]".repeat(6);
-            let left = environment.count(&format!("*compare:held:{run_id}:{each}"));
+            // distkit's keys have another separator.
+            let left = environment.count(&format!("*compare?held?{run_id}?{each}"));
             runtime.block_on(give_back_all(&client, held));
             runtime.shutdown_background();
             let seconds = measured.wall.as_secs_f64();
