@@ -6,7 +6,7 @@ use lexopt::prelude::*;
 
 pub(crate) const USAGE: &str = "\
 fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]... [--repetitions N]
-                  [--plots FOLDER]
+                  [--work-millis N] [--plots FOLDER]
 
   --quick          a short run, to see whether everything works; its figures mean nothing
   --headline       run only the workloads of docs/benchmarks.md, and print its table last
@@ -14,6 +14,8 @@ fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]..
                    flow, etcd, mysql, mongodb, files or memory; src/suite has them all
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
+  --work-millis N  how long a turn with work under one lock is measured, after an equally long
+                   warm-up; default: 4000
   --plots FOLDER   write the plots of docs/benchmarks.md to this folder";
 
 pub(crate) struct Arguments {
@@ -22,6 +24,7 @@ pub(crate) struct Arguments {
     pub(crate) workloads: Vec<String>,
     pub(crate) contestants: Vec<String>,
     repetitions: Option<usize>,
+    pub(crate) work_millis: usize,
     pub(crate) plots: Option<PathBuf>,
 }
 
@@ -35,6 +38,7 @@ impl Arguments {
             workloads: Vec::new(),
             contestants: Vec::new(),
             repetitions: None,
+            work_millis: 4000,
             plots: None,
         };
         while let Some(argument) = parser.next()? {
@@ -44,6 +48,7 @@ impl Arguments {
                 Long("workload") => arguments.workloads.push(parser.value()?.string()?),
                 Long("contestant") => arguments.contestants.push(parser.value()?.string()?),
                 Long("repetitions") => arguments.repetitions = Some(parser.value()?.parse()?),
+                Long("work-millis") => arguments.work_millis = parser.value()?.parse()?,
                 Long("plots") => arguments.plots = Some(parser.value()?.into()),
                 Long("help") | Short('h') => return Ok(None),
                 other => return Err(other.unexpected()),

@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, BufReader, BufWriter, Write as _};
 use std::process::{self, Child, Command, Stdio};
 use std::time::Duration;
-use std::{env, fmt, io, thread};
+use std::{env, fmt, future, io, thread};
 
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -23,6 +23,9 @@ const KEY: &str = "compare:contended";
 
 /// What a process writes when it is connected.
 const READY: &str = "ready";
+
+/// What a process writes after its last grant.
+const DONE: &str = "done";
 
 /// How long a waiter with [`Habit::Working`] holds the lock.
 const WORK: Duration = Duration::from_millis(5);
@@ -122,17 +125,23 @@ impl Crowd {
             let input = child.stdin.as_mut().expect("a pipe");
             writeln!(input, "{}", end.as_nanos()).expect("the process reads it");
         }
-        let lines = outputs.into_iter().flat_map(BufReader::lines);
-        let mut all: Vec<Grant> = lines
-            .map(|line| Grant::parse(&line.expect("text")))
-            .collect();
+        let lines = outputs.into_iter().flat_map(|output| {
+            let lines = output.lines().map(|line| line.expect("text"));
+            lines.take_while(|line| line != DONE)
+        });
+        let mut all: Vec<Grant> = lines.map(|line| Grant::parse(&line)).collect();
         for child in &mut children {
+            // `wait` closes the input of the process, which ends it.
             let status = child.wait().expect("a child of this process");
             assert!(status.success(), "a process of waiters failed: {status}");
         }
         let commands = (environment.commands(C::SENDS) - before) as f64 / all.len() as f64;
-        all.retain(|grant| grant.granted >= start);
         all.sort_by_key(|grant| grant.granted);
+        if self.habit != Habit::Reading {
+            let overlap = all.windows(2).find(|pair| pair[0].overlaps(&pair[1]));
+            assert_eq!(overlap, None, "{} had two holders", C::name());
+        }
+        all.retain(|grant| grant.granted >= start);
         Grants {
             all,
             end,
@@ -157,6 +166,11 @@ impl Crowd {
 }
 
 impl Grant {
+    /// Whether both waiters held the lock at the same time.
+    pub(crate) fn overlaps(&self, other: &Self) -> bool {
+        self.granted < other.done && other.granted < self.done
+    }
+
     /// Reads the text that `Display` wrote in another process.
     fn parse(line: &str) -> Self {
         let mut numbers = line
@@ -246,19 +260,14 @@ pub(crate) fn run(arguments: &[String]) {
 
 impl Workload for Part {
     fn add<C: Client>(&mut self) {
-        if C::name() != self.contestant {
-            return;
-        }
-        let grants = runtime(2).block_on(self.compete::<C>());
-        let mut output = BufWriter::new(io::stdout());
-        for grant in grants {
-            writeln!(output, "{grant}").expect("the first process reads it");
+        if C::name() == self.contestant {
+            runtime(2).block_on(self.compete::<C>());
         }
     }
 }
 
 impl Part {
-    async fn compete<C: Client>(&self) -> Vec<Grant> {
+    async fn compete<C: Client>(&self) {
         // Some contestants connect only when they take their first lock, and then sometimes wait
         // forever.
         let connect = async || {
@@ -283,13 +292,19 @@ impl Part {
                 self.crowd,
             ));
         }
-        let grants = running.join_all().await.concat();
-        if self.habit == Habit::Working {
-            // The exits of processes and of their sessions would delay the last waiters.
-            sleep(Duration::from_secs(1)).await;
-        }
-        grants
+        report(&running.join_all().await.concat());
+        // The exit of a process and of its sessions would delay the last waiters. So the first
+        // process ends this one when all are done.
+        future::pending().await
     }
+}
+
+fn report(grants: &[Grant]) {
+    let mut output = BufWriter::new(io::stdout());
+    for grant in grants {
+        writeln!(output, "{grant}").expect("the first process reads it");
+    }
+    writeln!(output, "{DONE}").expect("the first process reads it");
 }
 
 /// Tells the first process that this one is ready. Returns the end of the competition.
@@ -301,11 +316,11 @@ fn wait_for_start() -> Duration {
     Duration::from_nanos(end.trim().parse().expect("a time"))
 }
 
-/// Some contestants never give up, so they would outlive a first process that fails.
+/// Exits when the first process closes the input: when all waiters are done, or when it fails.
 fn exit_with_first_process() {
-    // Returns when that process has ended, because it writes nothing more.
+    // That process writes nothing more.
     let _ = io::stdin().read_line(&mut String::new());
-    process::exit(1);
+    process::exit(0);
 }
 
 async fn take_until<C: Client>(
@@ -320,7 +335,8 @@ async fn take_until<C: Client>(
     let mut grants = Vec::new();
     loop {
         if habit == Habit::Working {
-            sleep(WORK.mul_f64(2.0 * crowd as f64 * fastrand::f64())).await;
+            let pause = WORK.mul_f64(2.0 * crowd as f64 * fastrand::f64());
+            sleep(pause.min(end.saturating_sub(now()))).await;
         }
         let requested = now();
         if requested >= end {
@@ -365,5 +381,19 @@ mod tests {
             done: Duration::new(86_401, 2),
         };
         assert_eq!(Grant::parse(&grant.to_string()), grant);
+    }
+
+    #[test]
+    fn grants_overlap_only_while_both_are_held() {
+        let held = |from, to| Grant {
+            waiter: 0,
+            requested: Duration::ZERO,
+            granted: Duration::from_millis(from),
+            done: Duration::from_millis(to),
+        };
+        assert!(held(0, 5).overlaps(&held(4, 9)));
+        assert!(held(2, 3).overlaps(&held(0, 5)));
+        assert!(!held(0, 5).overlaps(&held(5, 9)));
+        assert!(!held(6, 9).overlaps(&held(0, 5)));
     }
 }

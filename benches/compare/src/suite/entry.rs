@@ -61,7 +61,7 @@ pub(super) fn working<'a>(
             waiters: processes,
             processes,
             habit: Habit::Working,
-            duration: Duration::from_millis(arguments.size(4000) as u64),
+            duration: Duration::from_millis(arguments.size(arguments.work_millis) as u64),
         },
         runs: Vec::new(),
     }

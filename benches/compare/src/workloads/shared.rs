@@ -41,6 +41,11 @@ impl Workload for Shared<'_> {
             sample.set("maximum latency of a reader, ms", longest_wait(&readers));
             sample.set("writes/s", writer.len() as f64 / seconds);
             sample.set("reads/s", readers.len() as f64 / seconds);
+            // A figure and not an assertion, because distributed-lock checks for readers and takes
+            // the lock in separate commands.
+            let meets_reader = |write: &&Grant| readers.iter().any(|read| read.overlaps(write));
+            let overlaps = writer.iter().filter(meets_reader).count();
+            sample.set("writes that overlap a read", overlaps as f64);
             sample
         };
         self.runs.push(Run::new(C::name(), repetition));
