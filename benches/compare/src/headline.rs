@@ -4,15 +4,18 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
+use crate::client::AGAIN;
 use crate::measure::number;
 use crate::plot;
 use crate::rotation::Outcome;
+use crate::verdict::Verdict;
 use crate::workloads::contended::{CHANGES, HELD, LONGEST_WAIT, SLOW_WAIT};
 use crate::workloads::pairs::{PAIRS, TIME};
 
 /// One figure in several workloads: a plot, and some rows of the table.
 struct Headline {
-    file: &'static str,
+    /// The name of the plot's file, if it has one.
+    plot: Option<&'static str>,
     title: &'static str,
     figure: &'static str,
     unit: &'static str,
@@ -30,7 +33,7 @@ const AT_WORK: &[(&str, &str)] = &[
 
 const HEADLINES: &[Headline] = &[
     Headline {
-        file: "wait",
+        plot: Some("wait"),
         title: "p99 acquire latency, with 5 ms of work under one lock",
         figure: SLOW_WAIT,
         unit: "milliseconds",
@@ -38,7 +41,7 @@ const HEADLINES: &[Headline] = &[
         workloads: AT_WORK,
     },
     Headline {
-        file: "held",
+        plot: Some("held"),
         title: "Lock utilization, with 5 ms of work under one lock",
         figure: HELD,
         unit: "per cent",
@@ -46,7 +49,7 @@ const HEADLINES: &[Headline] = &[
         workloads: AT_WORK,
     },
     Headline {
-        file: "one-task",
+        plot: Some("one-task"),
         title: "Uncontended latency of acquire and release",
         figure: TIME,
         unit: "microseconds",
@@ -54,7 +57,7 @@ const HEADLINES: &[Headline] = &[
         workloads: &[
             ("redis-one", "Redis"),
             ("redis-new", "Redis, new keys"),
-            ("redis-dropped", "Redis, 0.5 ms away, our guard is dropped"),
+            ("redis-dropped", "Redis, 0.5 ms away, the guard is dropped"),
             ("postgres-one", "PostgreSQL"),
             ("postgres-new", "PostgreSQL, new keys"),
             ("postgres-network", "PostgreSQL, 0.5 ms away"),
@@ -65,7 +68,7 @@ const HEADLINES: &[Headline] = &[
         ],
     },
     Headline {
-        file: "many-tasks",
+        plot: Some("many-tasks"),
         title: "Throughput of 64 tasks, with a lock each",
         figure: PAIRS,
         unit: "ops/s",
@@ -77,7 +80,7 @@ const HEADLINES: &[Headline] = &[
         ],
     },
     Headline {
-        file: "crowd",
+        plot: Some("crowd"),
         title: "High contention: throughput",
         figure: "throughput, ops/s",
         unit: "ops/s",
@@ -85,7 +88,7 @@ const HEADLINES: &[Headline] = &[
         workloads: CROWDS,
     },
     Headline {
-        file: "crowd-changes",
+        plot: Some("crowd-changes"),
         title: "High contention: changes of the holder",
         figure: CHANGES,
         unit: "changes/s",
@@ -93,7 +96,7 @@ const HEADLINES: &[Headline] = &[
         workloads: CROWDS,
     },
     Headline {
-        file: "crowd-wait",
+        plot: Some("crowd-wait"),
         title: "High contention: maximum acquire latency",
         figure: LONGEST_WAIT,
         unit: "milliseconds",
@@ -132,26 +135,77 @@ pub(crate) fn needs(workload: &str) -> bool {
     workloads.any(|(name, _)| *name == workload)
 }
 
+/// A headline in one workload.
+struct Row<'a> {
+    heading: &'static str,
+    outcome: &'a Outcome,
+    /// The median of each contestant that a user can choose. The first one is fencelock.
+    bars: Vec<(&'a str, f64)>,
+}
+
 impl Headline {
-    /// The contestants that a user can choose between, without controls and variants.
-    fn panels<'a>(&self, outcomes: &'a Outcomes) -> Vec<plot::Panel<'a>> {
-        let panel = |(workload, heading): &(&'static str, &'static str)| {
+    /// The rows of the workloads that have run, without controls and variants of fencelock.
+    fn rows<'a>(&self, outcomes: &'a Outcomes) -> impl Iterator<Item = Row<'a>> {
+        self.workloads.iter().filter_map(|(workload, heading)| {
             let outcome = outcomes.get(workload)?;
             // The baseline of a workload may be fencelock on another store.
-            let ours = format!("fencelock ({}", workload.split('-').next()?);
-            let ours = outcome.names().find(|it| it.starts_with(&ours))?;
+            let ours = workload.split('-').find_map(|store| {
+                let prefix = format!("fencelock ({store}");
+                outcome.names().find(|name| name.starts_with(&prefix))
+            })?;
             let is_shown = |name: &&str| {
                 let is_variant = name.starts_with("fencelock ") && *name != ours;
                 let is_control =
-                    name.ends_with(", again") || ["raw fred", "a token in a list"].contains(name);
+                    name.ends_with(AGAIN) || ["raw fred", "a token in a list"].contains(name);
                 !is_variant && !is_control
             };
             let bar = |name| Some((name, outcome.spread(name, self.figure)?.median));
             let mut bars: Vec<_> = outcome.names().filter(is_shown).filter_map(bar).collect();
             bars.sort_by_key(|(name, _)| !name.starts_with("fencelock"));
-            Some((*heading, bars))
+            Some(Row {
+                heading,
+                outcome,
+                bars,
+            })
+        })
+    }
+
+    /// The result of `ours` against one other contestant.
+    fn verdict(&self, outcome: &Outcome, ours: &str, other: &str) -> Verdict {
+        let advantages = if self.is_more_better {
+            outcome.ratios(ours, other, self.figure)
+        } else {
+            outcome.ratios(other, ours, self.figure)
         };
-        self.workloads.iter().filter_map(panel).collect()
+        let control = outcome
+            .names()
+            .find_map(|name| outcome.ratio(name, name.strip_suffix(AGAIN)?, self.figure));
+        let control = control.map(|spread| spread.median);
+        Verdict::of(&advantages.unwrap_or_default(), control)
+    }
+
+    /// The line of the table. fencelock wins only if it wins against every other library.
+    fn line(&self, row: &Row<'_>) -> Option<String> {
+        let ((ours, value), others) = row.bars.split_first()?;
+        let is_baseline =
+            |(name, _): &&(&str, f64)| BASELINES.iter().any(|prefix| name.starts_with(prefix));
+        let (baselines, libraries) = others.iter().partition::<Vec<&(&str, f64)>, _>(is_baseline);
+        let verdicts = libraries.iter();
+        let verdicts = verdicts.map(|(other, _)| self.verdict(row.outcome, ours, other));
+        let verdict = verdicts.min().map(|verdict| verdict.to_string());
+        let sign = if self.is_more_better { 1.0 } else { -1.0 };
+        let best = libraries
+            .into_iter()
+            .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));
+        let cell = |(name, value): &(&str, f64)| format!("{} ({name})", number(*value));
+        Some(format!(
+            "| {} | {} | {} | {} | {} |\n",
+            row.heading,
+            number(*value),
+            best.map(cell).unwrap_or_default(),
+            verdict.unwrap_or_default(),
+            Vec::from_iter(baselines.into_iter().map(cell)).join("; ")
+        ))
     }
 
     fn axis(&self) -> String {
@@ -166,28 +220,14 @@ impl Headline {
 
 /// The table of all headlines: fencelock beside the best other library, and the baselines.
 pub(crate) fn table(outcomes: &Outcomes) -> String {
-    let mut text =
-        "| | fencelock | Best other library | Baselines |\n|---|---:|---|---|\n".to_owned();
+    let mut text = "| | fencelock | Best other library | Result | Baselines |\n".to_owned();
+    text += "|---|---:|---|---|---|\n";
     for headline in HEADLINES {
-        text += &format!("| **{}** ({}) | | | |\n", headline.title, headline.axis());
-        let sign = if headline.is_more_better { 1.0 } else { -1.0 };
-        for (heading, bars) in headline.panels(outcomes) {
-            let Some(((_, ours), others)) = bars.split_first() else {
-                continue;
-            };
-            let is_baseline = |bar: &&(&str, f64)| BASELINES.iter().any(|it| bar.0.starts_with(it));
-            let (baselines, libraries) =
-                others.iter().partition::<Vec<&(&str, f64)>, _>(is_baseline);
-            let best = libraries
-                .into_iter()
-                .max_by(|one, other| (sign * one.1).total_cmp(&(sign * other.1)));
-            let cell = |(name, value): &(&str, f64)| format!("{} ({name})", number(*value));
-            text += &format!(
-                "| {heading} | {} | {} | {} |\n",
-                number(*ours),
-                best.map(cell).unwrap_or_default(),
-                Vec::from_iter(baselines.into_iter().map(cell)).join("; ")
-            );
+        let rows = headline.rows(outcomes);
+        let lines: String = rows.filter_map(|row| headline.line(&row)).collect();
+        if !lines.is_empty() {
+            let Headline { title, .. } = headline;
+            text += &format!("| **{title}** ({}) | | | | |\n{lines}", headline.axis());
         }
     }
     text
@@ -196,7 +236,65 @@ pub(crate) fn table(outcomes: &Outcomes) -> String {
 pub(crate) fn write_plots(outcomes: &Outcomes, folder: &Path) {
     fs::create_dir_all(folder).expect("the folder for the plots");
     for headline in HEADLINES {
-        let svg = plot::bars(headline.title, &headline.axis(), &headline.panels(outcomes));
-        fs::write(folder.join(format!("{}.svg", headline.file)), svg).expect("a plot is written");
+        let Some(file) = headline.plot else {
+            continue;
+        };
+        let panels = headline.rows(outcomes).map(|row| (row.heading, row.bars));
+        let svg = plot::bars(headline.title, &headline.axis(), &Vec::from_iter(panels));
+        fs::write(folder.join(format!("{file}.svg")), svg).expect("a plot is written");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rotation::{Run, Sample, rotate_cold};
+    use crate::verdict::MIN_TURNS;
+
+    /// The last line of the table, if each contestant has the same figure in all turns.
+    fn line(workload: &'static str, figure: &'static str, values: &[(&str, f64)]) -> String {
+        let runs = values.iter().map(|(name, value)| {
+            Run::new((*name).to_owned(), move || {
+                let mut sample = Sample::new();
+                sample.set(figure, *value);
+                sample
+            })
+        });
+        let outcome = rotate_cold("", runs.collect(), MIN_TURNS);
+        let table = table(&Outcomes::from([(workload, outcome)]));
+        table.lines().last().unwrap().to_owned()
+    }
+
+    #[test]
+    fn the_result_is_against_the_best_library_and_not_a_baseline() {
+        let values = [
+            ("raw redis-rs", 100.0),
+            ("fencelock (redis)", 200.0),
+            ("rslock", 300.0),
+            ("rlock", 400.0),
+        ];
+        assert_eq!(
+            line("redis-one", TIME, &values),
+            "| Redis | 200 | 300 (rslock) | win | 100 (raw redis-rs) |"
+        );
+        assert_eq!(
+            line("redis-many", PAIRS, &values),
+            "| Redis | 200 | 400 (rlock) | loss | 100 (raw redis-rs) |"
+        );
+    }
+
+    #[test]
+    fn a_lead_within_the_error_of_the_control_is_a_tie() {
+        let values = [
+            ("raw redis-rs", 100.0),
+            ("raw redis-rs, again", 120.0),
+            ("fencelock (redis)", 200.0),
+            ("rslock", 230.0),
+            ("rlock", 400.0),
+        ];
+        assert_eq!(
+            line("redis-one", TIME, &values),
+            "| Redis | 200 | 230 (rslock) | tie | 100 (raw redis-rs) |"
+        );
     }
 }

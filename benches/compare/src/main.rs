@@ -32,6 +32,7 @@ mod skip;
 #[path = "../../../lock-testkit/src/strict.rs"]
 mod strict;
 mod suite;
+mod verdict;
 mod waiters;
 mod workloads;
 

@@ -175,11 +175,16 @@ impl Outcome {
 
     /// The figure of `name`, relative to that of `base` in the same repetition.
     pub(crate) fn ratio(&self, name: &str, base: &str, figure: &str) -> Option<Spread> {
+        Spread::of(self.ratios(name, base, figure)?)
+    }
+
+    /// The ratio of each repetition.
+    pub(crate) fn ratios(&self, name: &str, base: &str, figure: &str) -> Option<Vec<f64>> {
         let (samples, bases) = (self.samples(name)?, self.samples(base)?);
         let ratios = samples.iter().zip(bases).filter_map(|(sample, base)| {
             let ratio = sample.value(figure)? / base.value(figure)?;
             ratio.is_finite().then_some(ratio)
         });
-        Spread::of(ratios.collect())
+        Some(ratios.collect())
     }
 }

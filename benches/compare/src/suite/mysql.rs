@@ -65,5 +65,5 @@ fn crowd(environment: &Environment, arguments: &Arguments) -> Outcome {
     };
     contestants::mysql::contended(&mut contended);
     let title = format!("{name}: 8 processes hold one lock for 20 ms each");
-    rotate_cold(&title, contended.runs, arguments.repetitions(3))
+    rotate_cold(&title, contended.runs, arguments.repetitions(5))
 }

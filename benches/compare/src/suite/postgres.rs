@@ -11,6 +11,7 @@ use crate::goal::Goal;
 use crate::network::Network;
 use crate::rotation::{Environment, Outcome, Run, rotate, rotate_cold};
 use crate::server::PostgresServer;
+use crate::verdict::MIN_TURNS;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::Contended;
 use crate::workloads::neighbour;
@@ -167,5 +168,5 @@ fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -
     let mut crowd = working(environment, arguments, url, processes);
     contestants::contended_on_postgres(&mut crowd);
     let title = format!("{name}, 0.5 ms away: {processes} processes work under one lock");
-    rotate_cold(&title, crowd.runs, arguments.repetitions(5))
+    rotate_cold(&title, crowd.runs, arguments.repetitions(MIN_TURNS))
 }

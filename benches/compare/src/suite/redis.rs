@@ -10,6 +10,7 @@ use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::network::Network;
 use crate::rotation::{Environment, Outcome, rotate, rotate_cold};
+use crate::verdict::MIN_TURNS;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::{CHANGES, Contended, GAP, HELD, LONGEST_WAIT, SLOW_WAIT};
 use crate::workloads::flow;
@@ -130,7 +131,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             let mut crowd = greedy(environment, arguments, 64);
             crowd.crowd.duration *= 3;
             contestants::lingering(&mut crowd);
-            rotate(title, crowd.runs, arguments.repetitions(5))
+            rotate(title, crowd.runs, arguments.repetitions(MIN_TURNS))
         },
         goals: &[
             Goal::of(LINGERING, GRANTS, AtLeast(3.0)).over(RSLOCK),
@@ -315,5 +316,5 @@ fn at_work(
     contestants::contended(&mut crowd);
     let title =
         format!("Redis, {round_trip_ms} ms away: {processes} processes work under one lock");
-    rotate_cold(&title, crowd.runs, arguments.repetitions(5))
+    rotate_cold(&title, crowd.runs, arguments.repetitions(MIN_TURNS))
 }

@@ -41,7 +41,7 @@ pub(crate) fn crowd(environment: &Environment, arguments: &Arguments, processes:
     };
     contestants::etcd::contended(&mut turns);
     let title = &format!("etcd: {processes} processes want one lock");
-    rotate(title, turns.runs, arguments.repetitions(4))
+    rotate(title, turns.runs, arguments.repetitions(5))
 }
 
 struct Turns<'a> {
