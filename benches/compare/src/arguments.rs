@@ -6,16 +6,17 @@ use lexopt::prelude::*;
 
 pub(crate) const USAGE: &str = "\
 fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]... [--repetitions N]
-                  [--work-millis N] [--plots FOLDER]
+                  [--work-millis N] [--source FOLDER] [--plots FOLDER]
 
   --quick          a short run, to see whether everything works; its figures mean nothing
   --headline       run only the workloads of docs/benchmarks.md, and print its table last
   --workload NAME  run only workloads that begin with NAME, such as redis, postgres-work, quorum,
-                   flow, etcd, mysql, mongodb, files or memory; src/suite has them all
+                   flow, etcd, mysql, mongodb, files, memory or build; src/suite has them all
   --contestant P   run only contestants that contain P; the first of them is the baseline
   --repetitions N  the number of turns of each contestant
   --work-millis N  how long a turn with work under one lock is measured, after an equally long
                    warm-up; default: 4000
+  --source FOLDER  the clone of fencelock that build-redis compiles; default: this one
   --plots FOLDER   write the plots of docs/benchmarks.md to this folder";
 
 pub(crate) struct Arguments {
@@ -25,6 +26,7 @@ pub(crate) struct Arguments {
     pub(crate) contestants: Vec<String>,
     repetitions: Option<usize>,
     pub(crate) work_millis: usize,
+    pub(crate) source: Option<PathBuf>,
     pub(crate) plots: Option<PathBuf>,
 }
 
@@ -39,6 +41,7 @@ impl Arguments {
             contestants: Vec::new(),
             repetitions: None,
             work_millis: 4000,
+            source: None,
             plots: None,
         };
         while let Some(argument) = parser.next()? {
@@ -49,6 +52,7 @@ impl Arguments {
                 Long("contestant") => arguments.contestants.push(parser.value()?.string()?),
                 Long("repetitions") => arguments.repetitions = Some(parser.value()?.parse()?),
                 Long("work-millis") => arguments.work_millis = parser.value()?.parse()?,
+                Long("source") => arguments.source = Some(parser.value()?.into()),
                 Long("plots") => arguments.plots = Some(parser.value()?.into()),
                 Long("help") | Short('h') => return Ok(None),
                 other => return Err(other.unexpected()),

@@ -9,6 +9,7 @@ use crate::measure::number;
 use crate::plot;
 use crate::rotation::Outcome;
 use crate::verdict::Verdict;
+use crate::workloads::build::{ALL_CPU, OWN_CPU, SIZE};
 use crate::workloads::contended::{CHANGES, HELD, LONGEST_WAIT, SLOW_WAIT};
 use crate::workloads::pairs::{PAIRS, TIME};
 
@@ -103,7 +104,33 @@ const HEADLINES: &[Headline] = &[
         is_more_better: false,
         workloads: CROWDS,
     },
+    Headline {
+        plot: None,
+        title: "Release build: all crates",
+        figure: ALL_CPU,
+        unit: "CPU seconds",
+        is_more_better: false,
+        workloads: BUILD,
+    },
+    Headline {
+        plot: None,
+        title: "Release build: the library's own crates",
+        figure: OWN_CPU,
+        unit: "CPU seconds",
+        is_more_better: false,
+        workloads: BUILD,
+    },
+    Headline {
+        plot: None,
+        title: "Size of the stripped program",
+        figure: SIZE,
+        unit: "MB",
+        is_more_better: false,
+        workloads: BUILD,
+    },
 ];
+
+const BUILD: &[(&str, &str)] = &[("build-redis", "The README's first program, on Redis")];
 
 const CROWDS: &[(&str, &str)] = &[
     (

@@ -43,9 +43,13 @@ use std::{env, fs, thread};
 use arguments::{Arguments, USAGE};
 use rotation::{Environment, runtime};
 use server::RedisServer;
+use workloads::build;
 
 fn main() -> ExitCode {
     let words: Vec<_> = env::args().skip(1).collect();
+    if let Some(log) = env::var_os(build::LOG) {
+        return build::wrap_rustc(log.as_ref(), &words);
+    }
     match words.split_first() {
         Some((first, words)) if first == waiters::COMMAND => {
             waiters::run(words);

@@ -61,6 +61,18 @@ impl ChildrenCpu {
     }
 }
 
+/// The CPU time of all children that this process has waited for, including that of their own such
+/// children. It needs Linux.
+pub(crate) fn ended_children_cpu() -> Duration {
+    let stat = fs::read_to_string("/proc/self/stat").expect("Linux");
+    // The second field is the name of the program in parentheses, and may contain spaces.
+    let (_, fields) = stat.rsplit_once(") ").expect("a name");
+    // Fields 16 and 17 are `cutime` and `cstime`, in hundredths of a second.
+    let ticks = fields.split(' ').skip(13).take(2);
+    let ticks = ticks.map(|field| field.parse::<u64>().expect("a number"));
+    Duration::from_millis(ticks.sum::<u64>() * 10)
+}
+
 fn cpu() -> Duration {
     read(ClockId::ProcessCPUTime)
 }

@@ -1,5 +1,6 @@
 //! The workloads.
 
+pub(crate) mod build;
 pub(crate) mod contended;
 #[cfg(feature = "etcd")]
 pub(crate) mod etcd;

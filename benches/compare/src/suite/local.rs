@@ -8,9 +8,9 @@ use crate::contestants::ours::OnRedis;
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::rotation::{Environment, Outcome, rotate};
-use crate::workloads::files;
 use crate::workloads::files::{FileLock, OnFiles};
 use crate::workloads::pairs::{Keys, PAIRS, TIME};
+use crate::workloads::{build, files};
 
 const MEMORY: &str = "fencelock (memory)";
 const LOCKABLE: &str = "lockable";
@@ -75,6 +75,13 @@ pub(super) const ENTRIES: &[Entry] = &[
             in_process(environment, arguments, title, 64, Keys::One, 100, PAIRS)
         },
         goals: &[Goal::of(MEMORY, PAIRS, AtLeast(0.5)).over(LOCKABLE)],
+    },
+    Entry {
+        name: "build-redis",
+        note: "The README's first program, and the same program on rslock. Each turn builds all \
+               dependencies, with cargo's default release profile and `strip`.",
+        run: build::run,
+        goals: &[],
     },
 ];
 
