@@ -50,6 +50,9 @@ each_feature() {
     clippy --package fencelock --features redis --examples
 }
 
+# Only an optimized build exceeds the compiler's recursion limit if futures are nested too deeply.
+optimized() { cargo build --quiet --locked --release --package fencelock --features files,fred,memory,postgres,redis; }
+
 # rustdoc does not check the links in pages that it inlines from other crates.
 links() {
     local features page link file anchor dead=0 pages=$CARGO_TARGET_DIR/doc
