@@ -5,6 +5,10 @@ use std::process::{Command, Output};
 
 use super::{Directory, Port, Process};
 
+const NO_SERVER: &str = "no MariaDB: install it (apt-get install mariadb-server-core), or set \
+                         FENCELOCK_MYSQL_BIN to the folder of MySQL's programs";
+const NO_CLIENT: &str = "no program `mariadb`: install it (apt-get install mariadb-client-core)";
+
 const SMALL: [&str; 4] = [
     "--innodb-buffer-pool-size=32M",
     "--innodb-use-native-aio=0",
@@ -70,7 +74,7 @@ impl MysqlServer {
             Some(_) => ["--initialize-insecure", "--performance-schema=OFF"],
             None => ["--auth-root-authentication-method=normal", "--skip-test-db"],
         });
-        succeeded(install.output().expect("MariaDB is installed"));
+        succeeded(install.output().expect(NO_SERVER));
         command.args([
             "--bind-address=127.0.0.1",
             "--skip-name-resolve",
@@ -102,7 +106,7 @@ impl MysqlServer {
 
     /// Runs statements as root, with the program `mariadb`. Returns their rows.
     pub fn sql(&self, text: &str) -> String {
-        succeeded(self.client(text).output().expect("mariadb is installed"))
+        succeeded(self.client(text).output().expect(NO_CLIENT))
     }
 
     fn client(&self, text: &str) -> Command {
@@ -133,11 +137,7 @@ impl MysqlServer {
         let process = self.process.insert(process.expect("sh can be started"));
         let is_up = process.wait_until(|| {
             std::thread::sleep(std::time::Duration::from_millis(100));
-            client
-                .output()
-                .expect("mariadb is installed")
-                .status
-                .success()
+            client.output().expect(NO_CLIENT).status.success()
         });
         assert!(is_up, "{}", process.output());
     }
