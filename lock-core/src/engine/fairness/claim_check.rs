@@ -11,7 +11,8 @@ use std::time::Duration;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::key::LockKey;
 
-/// The shortest and the longest time between two checks.
+/// The minimum and maximum interval between checks for whether a waiter of another process has
+/// asked to acquire the lock next.
 const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
 /// The time between two checks, in round trips. A process with high latency therefore checks less

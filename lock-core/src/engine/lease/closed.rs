@@ -23,8 +23,8 @@ use crate::types::released::Released;
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// A private copy of the lease's validity, so that renewals of the closed entry cannot revive
-    /// the guard.
+    /// Tracks the entry's deadline after the lease has ended for its holder. This is a copy of the
+    /// lease's state, so that later renewals cannot make the guard report the lock as held again.
     validity: Validity,
     /// Renewals never extend the entry beyond this time.
     limit: Deadline,

@@ -200,10 +200,10 @@ impl Lease {
             };
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
-            // If an earlier request had an unknown outcome, report the unknown outcome instead of
-            // the last error: that request may have been applied. Only a real loss takes
-            // precedence. A missing entry after `update.end` is not a real loss, because the
-            // earlier request may have made the entry expire as intended.
+            // If an earlier request had an unknown outcome, the store may have applied it, so
+            // report `Unknown` instead of the last error. The exception is a `Lost` error before
+            // the requested expiry time. After that time, the entry may be missing only because
+            // the earlier request succeeded and the entry expired as requested.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {

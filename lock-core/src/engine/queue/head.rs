@@ -290,8 +290,8 @@ impl<H: Holding> HeadPosition<H> {
         }
     }
 
-    /// Restores the head position from the generation that a lease has stored. Returns `None` for
-    /// zero, which means that the lease has no position.
+    /// Rebuilds the handle to the head of a wait queue from the number that `into_generation`
+    /// returned. Returns `None` for zero, which means that the lease does not occupy the head.
     pub(crate) fn restore(
         queues: &Arc<WaitQueues<H>>,
         key: &LockKey,

@@ -76,8 +76,9 @@ impl<H: Holding> QueueSnapshot<H> {
         matches!(self.position, Position::Acquiring(_))
     }
 
-    /// Whether the task with the head position is late at `now`. `max_delay` is the longest retry
-    /// delay of the caller: a head without wake-ups is late after twice that time.
+    /// Returns whether the task at the head of the wait queue has stalled, so that the next waiter
+    /// may replace it. `max_delay` is the caller's longest retry delay. A head that polls without
+    /// wake-ups counts as stalled after at most twice that time without a heartbeat.
     pub(super) fn lateness(&self, now: Moment, max_delay: Option<Duration>) -> Lateness {
         let (since, limit) = match &self.position {
             Position::Acquiring(None) => return Lateness::Overdue(Duration::MAX),
