@@ -181,7 +181,9 @@ macro_rules! public_types {
             /// let guard = locks.lock("report").acquire().await?;
             /// # Ok(()) }
             /// ```
-            pub async fn connect(url: impl AsRef<str>) -> Result<Self, ::lock_core::BackendError> {
+            pub async fn connect(
+                url: impl AsRef<str>,
+            ) -> Result<Self, ::lock_core::backend::BackendError> {
                 Self::builder(url).connect().await
             }
 
@@ -330,14 +332,16 @@ macro_rules! public_types {
             /// # Cancel safety
             ///
             /// The request changes nothing on the server.
-            pub async fn may_evict(&self) -> Result<Option<bool>, ::lock_core::BackendError> {
+            pub async fn may_evict(
+                &self,
+            ) -> Result<Option<bool>, ::lock_core::backend::BackendError> {
                 self.may_evict_boxed().await
             }
 
             /// Keeps the code for requests out of the caller's crate.
             fn may_evict_boxed(
                 &self,
-            ) -> $crate::Boxed<'_, Result<Option<bool>, ::lock_core::BackendError>> {
+            ) -> $crate::Boxed<'_, Result<Option<bool>, ::lock_core::backend::BackendError>> {
                 $crate::boxed(self.0.may_evict())
             }
         }
@@ -493,14 +497,14 @@ macro_rules! public_types {
             /// # Cancel safety
             ///
             /// Dropping the future leaves nothing behind.
-            pub async fn connect(self) -> Result<$Backend, ::lock_core::BackendError> {
+            pub async fn connect(self) -> Result<$Backend, ::lock_core::backend::BackendError> {
                 self.connect_boxed().await
             }
 
             /// Keeps the code for connecting out of the caller's crate.
             fn connect_boxed(
                 self,
-            ) -> $crate::Boxed<'static, Result<$Backend, ::lock_core::BackendError>> {
+            ) -> $crate::Boxed<'static, Result<$Backend, ::lock_core::backend::BackendError>> {
                 $crate::boxed(async { self.0.connect().await.map($Backend) })
             }
 
@@ -518,7 +522,7 @@ macro_rules! public_types {
             /// # Errors
             ///
             /// The errors of [`connect`](Self::connect) that concern the URL and the settings.
-            pub fn connect_lazy(self) -> Result<$Backend, ::lock_core::BackendError> {
+            pub fn connect_lazy(self) -> Result<$Backend, ::lock_core::backend::BackendError> {
                 self.0.connect_lazy().map($Backend)
             }
         }
@@ -540,48 +544,51 @@ macro_rules! public_types {
         }
 
         #[$crate::async_trait]
-        impl ::lock_core::LockBackend for $Backend {
+        impl ::lock_core::backend::LockBackend for $Backend {
             async fn try_acquire<'a>(
                 &self,
-                request: ::lock_core::AcquireRequest<'a>,
-            ) -> Result<::lock_core::Attempt, ::lock_core::BackendError> {
+                request: ::lock_core::backend::AcquireRequest<'a>,
+            ) -> Result<::lock_core::backend::Attempt, ::lock_core::backend::BackendError> {
                 self.0.try_acquire(request).await
             }
 
             async fn renew<'a>(
                 &self,
-                renewals: &'a [::lock_core::RenewRequest<'a>],
-            ) -> Vec<Result<::lock_core::Ownership, ::lock_core::BackendError>> {
+                renewals: &'a [::lock_core::backend::RenewRequest<'a>],
+            ) -> Vec<Result<::lock_core::backend::Ownership, ::lock_core::backend::BackendError>> {
                 self.0.renew(renewals).await
             }
 
             async fn release(
                 &self,
-                key: &::lock_core::LockKey,
-                owner: &::lock_core::Owner,
-            ) -> Result<::lock_core::Ownership, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+                owner: &::lock_core::backend::Owner,
+            ) -> Result<::lock_core::backend::Ownership, ::lock_core::backend::BackendError> {
                 self.0.release(key, owner).await
             }
 
             async fn inspect(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<Option<::lock_core::Holder>, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<Option<::lock_core::Holder>, ::lock_core::backend::BackendError> {
                 self.0.inspect(key).await
             }
 
             async fn inspect_all(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<
+                ::lock_core::backend::force::LockDetails,
+                ::lock_core::backend::BackendError,
+            > {
                 $crate::boxed(self.0.details(key)).await
             }
 
-            fn capabilities(&self) -> ::lock_core::Capabilities {
+            fn capabilities(&self) -> ::lock_core::backend::Capabilities {
                 self.0.capabilities()
             }
 
-            fn wakeups(&self) -> Option<::std::sync::Arc<dyn ::lock_core::Wakeups>> {
+            fn wakeups(&self) -> Option<::std::sync::Arc<dyn ::lock_core::backend::Wakeups>> {
                 self.0.wakeups()
             }
 
@@ -591,46 +598,58 @@ macro_rules! public_types {
 
             async fn role(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<::lock_core::backend::Role, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<::lock_core::backend::Role, ::lock_core::backend::BackendError> {
                 self.0.role(key).await
             }
         }
 
         #[$crate::async_trait]
-        impl ::lock_core::ForceRelease for $Backend {
+        impl ::lock_core::backend::force::ForceRelease for $Backend {
             async fn force_release(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<
+                Option<::lock_core::backend::force::Forced>,
+                ::lock_core::backend::BackendError,
+            > {
                 $crate::boxed(self.0.force_release(key)).await
             }
 
             async fn force_release_unless_data(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<Option<::lock_core::Forced>, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<
+                Option<::lock_core::backend::force::Forced>,
+                ::lock_core::backend::BackendError,
+            > {
                 $crate::boxed(self.0.force_release_unless_data(key)).await
             }
 
             async fn force_release_if(
                 &self,
-                key: &::lock_core::LockKey,
+                key: &::lock_core::backend::LockKey,
                 condition: &::lock_core::backend::force::ForceCondition,
-            ) -> Result<::lock_core::backend::force::ForceOutcome, ::lock_core::BackendError> {
+            ) -> Result<
+                ::lock_core::backend::force::ForceOutcome,
+                ::lock_core::backend::BackendError,
+            > {
                 $crate::boxed(self.0.force_release_if(key, condition)).await
             }
 
             async fn details(
                 &self,
-                key: &::lock_core::LockKey,
-            ) -> Result<::lock_core::backend::force::LockDetails, ::lock_core::BackendError> {
+                key: &::lock_core::backend::LockKey,
+            ) -> Result<
+                ::lock_core::backend::force::LockDetails,
+                ::lock_core::backend::BackendError,
+            > {
                 $crate::boxed(self.0.details(key)).await
             }
 
             async fn diagnose(
                 &self,
-                key: &::lock_core::LockKey,
+                key: &::lock_core::backend::LockKey,
             ) -> Vec<::lock_core::backend::force::Finding> {
                 $crate::boxed(self.0.diagnose(key)).await
             }
@@ -640,8 +659,8 @@ macro_rules! public_types {
                 prefix: &str,
                 at_most: usize,
             ) -> Result<
-                Vec<(::lock_core::LockKey, ::lock_core::Holder)>,
-                ::lock_core::BackendError,
+                Vec<(::lock_core::backend::LockKey, ::lock_core::Holder)>,
+                ::lock_core::backend::BackendError,
             > {
                 $crate::boxed(self.0.list(prefix, at_most)).await
             }
@@ -650,7 +669,7 @@ macro_rules! public_types {
                 &self,
                 prefix: &str,
                 at_most: usize,
-            ) -> Result<Vec<::lock_core::LockKey>, ::lock_core::BackendError> {
+            ) -> Result<Vec<::lock_core::backend::LockKey>, ::lock_core::backend::BackendError> {
                 $crate::boxed(self.0.list_jobs(prefix, at_most)).await
             }
         }
