@@ -246,10 +246,15 @@ pub async fn a_client_with_a_wrong_clock_gets_no_held_lock<F: Fixture>(fixture: 
         let answer = is_busy(&key.expect("a key")).await.to_string();
         return fs::write(child.directory.join("busy"), answer).expect("a file can be written");
     }
-    let library = Command::new("faketime")
-        .args(["-m", "now", "printenv", "LD_PRELOAD"])
-        .output();
-    let Some(library) = library.ok().filter(|it| it.status.success()) else {
+    // The program fails if a killed process with the same pid has left its semaphore behind.
+    let library = (0..3).find_map(|_| {
+        let mut faketime = Command::new("faketime");
+        let output = faketime
+            .args(["-m", "now", "printenv", "LD_PRELOAD"])
+            .output();
+        output.ok().filter(|output| output.status.success())
+    });
+    let Some(library) = library else {
         return skip("faketime is not installed");
     };
     let library = String::from_utf8_lossy(&library.stdout);
