@@ -2,8 +2,9 @@
 //! process has a *claim*: an entry that asks other processes to let that waiter acquire the lock
 //! next. `engine/acquire/claim.rs` explains claims.
 //!
-//! A check costs a request. So the timer of a lock runs only while this process holds the lock or
-//! waits for it, and a lock that is mostly free is rarely checked.
+//! Each check for a claim costs a request. So each lock has a timer for its next check, which runs
+//! only while this process holds the lock or waits for it. A lock that is mostly free is therefore
+//! rarely checked.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,22 +16,25 @@ use crate::types::key::LockKey;
 /// asked to acquire the lock next.
 const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-/// The time between two checks, in round trips. A process with high latency therefore checks less
-/// often.
+/// The interval between two checks for a waiter of another process that has asked to go next, as a
+/// multiple of the round-trip time. A process with high latency therefore checks less often.
 const ROUND_TRIPS: u32 = 32;
 
-/// A process checks for a claim only after it has released the lock this many times. Before that,
-/// it cannot have overtaken a waiter of another process, so there is no claim against it.
+/// How many times this process must release a lock before it checks whether a waiter of another
+/// process has asked to go next. A waiter asks only after it was overtaken, and with fewer releases
+/// this process cannot have overtaken it.
 const MIN_RELEASES: u8 = 2;
 
-/// The timer of a lock is reset if this process has neither held nor waited for the lock for this
-/// long.
+/// If this process has neither held nor waited for a lock for this long, the lock's `ClaimTimer`
+/// starts from the beginning instead of resuming.
 const MAX_GAP: Duration = Duration::from_secs(1);
 
-/// The number of stopped timers that one shard keeps.
+/// How many `ClaimTimer`s of removed wait queues are kept for later resumption. The limit applies
+/// to each shard (a set of wait queues behind one mutex).
 const MAX_STOPPED: usize = 8;
 
-/// The timer for the next check of one lock.
+/// The timer that says when this process must next check whether a waiter of another process has
+/// asked to acquire the lock next. Each lock has its own timer.
 #[derive(Clone, Copy)]
 pub(crate) struct ClaimTimer {
     due: Deadline,
@@ -47,22 +51,26 @@ impl ClaimTimer {
         self.releases = self.releases.saturating_add(1);
     }
 
-    /// Schedules the next check, after a check that took `round_trip`.
+    /// Restarts the timer after a check for waiters of other processes. `round_trip` is how long
+    /// that check took, and determines the interval until the next check.
     pub(crate) fn reset(&mut self, now: Moment, round_trip: Duration) {
         let interval = round_trip.saturating_mul(ROUND_TRIPS);
         self.due = now.after(interval.clamp(INTERVALS.0, INTERVALS.1));
     }
 }
 
-/// The claim timers of the most recently removed wait queues, oldest first.
+/// The timers of the most recently removed wait queues, oldest first. Each timer says when to check
+/// whether a waiter of another process has asked to acquire the lock next.
 ///
-/// If a single task acquires a lock in a loop, each release removes the wait queue. The next
-/// acquisition must resume the timer, or the process would never check for claims.
+/// The timers are kept because a single task that acquires a lock in a loop removes the wait queue
+/// with each release. If each acquisition started a new timer, the timer would never expire, and
+/// the process would never check for waiters of other processes.
 #[derive(Default)]
 pub(crate) struct StoppedTimers(VecDeque<StoppedTimer>);
 
 struct StoppedTimer {
-    /// The hash of the key. Two keys with the same hash only cause an early check.
+    /// The hash of the lock's key. A collision is harmless: one lock resumes the timer of another
+    /// lock, and checks for waiters of other processes earlier than necessary.
     key: u32,
     at: Moment,
     timer: ClaimTimer,

@@ -1,10 +1,12 @@
 //! Fairness to other processes with low latency: after this process has held a lock for some time,
 //! it pauses briefly so that another process can acquire the lock.
 //!
-//! The next local waiter learns of a release immediately, while other processes must first get a
-//! wake-up from the store. Without a pause, their attempts would always arrive too late. The pause
-//! applies only if the store sends wake-ups but has no queue. It is too short for a process with
-//! high latency, which needs a claim instead (`claim_check.rs`).
+//! A waiter of this process learns of a release immediately, while other processes must first get a
+//! wake-up from the store. Unless this process pauses before its next attempt, their attempts
+//! always arrive too late. The pause applies only if the store sends wake-ups but has no queue.
+//!
+//! The pause is too short for a process with high latency. Such a process instead writes an entry
+//! that asks to acquire the lock next (`claim_check.rs`).
 //!
 //! A *streak* is the time for which this process has had the lock since its last pause. A streak
 //! ends after [`LocalHandoff::within`], or after four times as long if the process has not seen
@@ -15,30 +17,35 @@ use std::time::Duration;
 use crate::policy::LocalHandoff;
 use crate::runtime::clock::Moment;
 
-/// The usual pause. It is long enough for a process with low latency to be woken and to send an
+/// How long this process usually waits before it acquires a lock again, when it yields to other
+/// processes. The time is enough for a process with low latency to get a wake-up and send an
 /// attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// The pause if this process has released the lock twice in quick succession. If the first release
-/// woke a remote waiter that then found the lock busy, that waiter sleeps for a millisecond, and
-/// its timer may fire another millisecond late.
+/// How long this process yields to other processes if it has just released the lock twice in quick
+/// succession. The first release may have woken a waiter of another process, which then found the
+/// lock busy. That waiter sleeps for a millisecond before it retries, and its timer may fire
+/// another millisecond late, so the usual pause would be too short.
 const LONG_PAUSE: Duration = Duration::from_millis(3);
 
 /// After this process has seen another holder, it assumes for this long that the other process
 /// wants the lock again.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// The time limit of a streak is multiplied by this factor if no other holder was seen recently.
+/// If this process has not seen another holder recently, it may keep a lock this many times longer
+/// before it pauses to let other processes acquire the lock.
 const ALONE_FACTOR: u32 = 4;
 
-/// How long this process has had a lock without a pause.
+/// Tracks how long this process has had a lock since it last paused to let other processes acquire
+/// the lock.
 pub(crate) struct HoldStreak {
     since: Moment,
     /// When this process last released the lock at the store.
     released: Moment,
     /// When another process was last seen to have the lock.
     others_seen: Option<Moment>,
-    /// The start and the length of the pause that the next queue head must observe.
+    /// The start and the length of the time during which the next queue head must send no attempt,
+    /// so that other processes can acquire the lock.
     pause: Option<(Moment, Duration)>,
 }
 
@@ -52,14 +59,15 @@ impl HoldStreak {
         }
     }
 
-    /// Ends the streak, because another process has the lock.
+    /// Records that another process holds the lock, and resets the time for which this process has
+    /// had the lock to zero.
     pub(crate) fn interrupted(&mut self, now: Moment) {
         self.since = now;
         self.others_seen = Some(now);
     }
 
-    /// Records a release at the store. If the streak is over, the next waiter of this process must
-    /// pause before it requests the lock.
+    /// Records that this process has released the lock at the store. If this process has had the
+    /// lock for too long, its next waiter must pause before it sends an attempt.
     pub(crate) fn released(&mut self, handoff: LocalHandoff, now: Moment) {
         let others_want_it = self
             .others_seen
@@ -80,7 +88,8 @@ impl HoldStreak {
         }
     }
 
-    /// Takes the pending pause, and returns how much of it the next queue head must still wait.
+    /// Returns how long the next queue head must still wait before its first attempt, so that other
+    /// processes can acquire the lock. Clears that delay, so that it applies only once.
     pub(crate) fn take_pause(&mut self, now: Moment) -> Duration {
         match self.pause.take() {
             Some((start, pause)) => pause.saturating_sub(start.until(&now)),

@@ -2,8 +2,9 @@
 //! locked. A shard is a set of wait queues behind one mutex.
 //!
 //! Wakers and destructors run code of the application or of a backend. That code may use the same
-//! lock again, which would deadlock on the shard's mutex. So a transition returns this work, and
-//! its caller runs it after unlocking.
+//! lock again, which would deadlock if the wait queue's mutex were still locked. So a function that
+//! changes a queue returns the wakers to wake and the values to drop, and its caller handles them
+//! after it has unlocked the mutex.
 
 use std::task::Waker;
 
@@ -11,12 +12,13 @@ use super::state::WaitQueue;
 use crate::engine::subscription::StoreSession;
 use crate::telemetry::catch_panic;
 
-/// The work that a transition leaves for after the shard is unlocked: waking tasks, and dropping
-/// wakers, queues and subscriptions. Each of these can run code that locks the shard again.
+/// The work that must wait until a wait queue's mutex is unlocked: waking tasks, and dropping
+/// wakers, queues and subscriptions. Each of these actions can run code that locks the mutex again.
 #[must_use = "the next waiter is woken only if `run` is called"]
 pub(crate) struct AfterUnlock<H> {
     wake: Option<Waker>,
-    /// The wakers of the waiters that may join the group that shares the head position.
+    /// The wakers of the readers and semaphore tasks that may now send their attempts concurrently
+    /// with the current queue heads.
     joining: Vec<Waker>,
     _dropped: (
         Option<Waker>,
@@ -34,8 +36,8 @@ impl<H> AfterUnlock<H> {
         }
     }
 
-    /// Returns the work of waking the waiters that may join the group that shares the head
-    /// position.
+    /// Returns an `AfterUnlock` that wakes `joining`: the readers and semaphore tasks that may now
+    /// send their attempts concurrently with the current queue heads.
     pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
         Self {
             joining,

@@ -1,8 +1,8 @@
 //! The reason why an attempt failed, and its conversion into the error that the caller gets.
 //!
-//! Only the queue head talks to the store. A waiter that gives up behind it reports the head's last
-//! failure, which may be old. So the failure records when the holder was seen, and the error
-//! adjusts the holder's remaining time.
+//! Only the queue head talks to the store. Any other waiter that gives up reports the head's last
+//! failure, which may be old. So a failure records when the holder was seen, and the conversion
+//! into an error subtracts the time since then from the remaining time of the holder's entry.
 
 use std::time::Duration;
 
@@ -42,7 +42,8 @@ impl AttemptFailure {
         }
     }
 
-    /// The error of a single attempt.
+    /// Converts the failure into the error for a caller that makes only one attempt and does not
+    /// wait.
     pub(crate) fn into_error(self, key: &LockKey) -> LockError {
         match self {
             Self::Error(error) => error,

@@ -1,23 +1,27 @@
 //! Groups: waiters that can hold a lock concurrently also send their attempts concurrently.
 //!
-//! With a single head, a process would get one grant per round trip. So the readers and semaphore
-//! tasks at the front of a queue share the head position. Each member of this group has a place of
-//! its own in the store's queue, and leaves the group when it gets its grant. An exclusive waiter
-//! becomes the head when the group is empty, and the waiters behind it wait for it.
+//! With a single queue head, a process would get only one grant per round trip. So the readers and
+//! semaphore tasks at the front of a queue form a *group*, whose members all act as queue heads.
+//! Each member has its own place in the store's queue, and leaves the group when it gets its grant.
+//! A waiter for an exclusive lock becomes the head only when the group is empty, and the waiters
+//! behind it cannot join the group ahead of it.
 //!
 //! The size of a group is limited, because each member polls the store once a second while the lock
 //! is busy.
 
 use super::heartbeat::Heartbeat;
 
-/// The size limit of a new group. A failed attempt resets the limit to this value.
+/// The initial limit on the readers or semaphore tasks of one queue that send attempts
+/// concurrently. Grants raise the limit, and a failed attempt resets it to this value.
 const MIN_SIZE: usize = 32;
 
-/// The size limit of a group after many grants in a row.
+/// The highest limit on the readers or semaphore tasks of one queue that send attempts
+/// concurrently. The limit reaches this value after many consecutive grants.
 const MAX_SIZE: usize = 1024;
 
-/// The waiters that have the head position together, each with its rank and heartbeat. The group of
-/// a queue is never empty.
+/// The readers or semaphore tasks that act as heads of one queue concurrently. For each member, the
+/// group stores its arrival number (rank) and the time by which it has promised to run again
+/// (heartbeat). A group always has at least one member.
 pub(super) struct HeadGroup {
     members: Vec<(u64, Heartbeat)>,
 }
@@ -33,7 +37,8 @@ impl HeadGroup {
         self.members.len()
     }
 
-    /// Adds a member, or replaces the heartbeat of an existing member.
+    /// Adds the waiter with the arrival number `rank` to the group. If it is a member already, only
+    /// updates `heartbeat`, the time by which it promises to run again.
     pub(super) fn insert(&mut self, rank: u64, heartbeat: Heartbeat) {
         self.remove(rank);
         self.members.push((rank, heartbeat));
@@ -43,7 +48,8 @@ impl HeadGroup {
         self.members.retain(|(member, _)| *member != rank);
     }
 
-    /// The heartbeat that ends last. The group is overdue only when all its members are.
+    /// Returns the latest of the members' promises to run again. The group therefore counts as
+    /// stalled only when every member has missed its promised time.
     pub(super) fn heartbeat(&self) -> Option<Heartbeat> {
         let heartbeats = self.members.iter().map(|(_, heartbeat)| *heartbeat);
         let first = self.members.first()?.1.since;
@@ -51,9 +57,10 @@ impl HeadGroup {
     }
 }
 
-/// The size limit of a group that a waiter wants to join. `at_most` is the waiter's limit for
-/// concurrent holders. Each of the consecutive `grants` raises the limit by one, so on a free lock
-/// it doubles with each round trip.
+/// Returns how many readers or semaphore tasks of one queue may send attempts concurrently. The
+/// result never exceeds `at_most`, the number of concurrent holders that the joining waiter allows.
+/// `grants` counts the grants since the last failed attempt. Each grant raises the limit by one, so
+/// on a free lock the limit doubles with each round trip.
 pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
     let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
     limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))

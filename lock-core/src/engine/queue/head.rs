@@ -1,9 +1,9 @@
-//! The head of a wait queue: the task of the process that talks to the store about a key, alone or
-//! as a member of a group.
+//! The head of a wait queue: the task of this process that talks to the store about a key. Several
+//! readers or semaphore tasks can be heads of the same queue concurrently.
 //!
-//! The position is an RAII guard. If the caller's future is dropped at any point, the position
-//! passes to the next waiter, together with the subscription and any lease that the caller has not
-//! accepted.
+//! A `QueueHead` is an RAII guard. If the caller's future is dropped at any point, the next waiter
+//! becomes the head. That waiter also gets the subscription to wake-ups, and any handed-off lease
+//! that the caller has not accepted.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::Duration;
@@ -17,33 +17,38 @@ use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
 use crate::types::key::LockKey;
 
-/// The permission for one task to send attempts for a lock. Dropping it offers the head position to
-/// the next waiter.
+/// The permission for one task to send attempts for a lock. Dropping it lets the next waiter become
+/// the queue head.
 pub(crate) struct QueueHead<H: Holding> {
     position: HeadPosition<H>,
-    /// The rank with which the task returns to the queue if it has to wait again.
+    /// The task's sequence number in the order of arrival. If the task has to wait again, it
+    /// returns to the place in the queue that this number gives it.
     pub(crate) rank: u64,
     pub(crate) session: Option<Box<StoreSession>>,
-    /// The lease that the previous holder handed off. If the head is dropped with it, the lease is
-    /// offered to the next waiter or released.
+    /// The lease that the previous holder handed off. If the `QueueHead` is dropped while this
+    /// field is set, the lease is offered to the next waiter or released.
     pub(crate) lease: Option<Arc<H>>,
-    /// Whether the position was first offered to another waiter, which did not accept it.
+    /// Whether this task became the head in place of another waiter, which was chosen as the next
+    /// head but did not respond in time.
     pub(crate) took_over: bool,
     /// The time to wait before the first attempt, so that other processes get the lock.
     pub(crate) pause: Duration,
     /// Whether this head created the queue, and has not sent an attempt yet.
     is_new: bool,
-    /// Whether this head is a member of a group that shares the position.
+    /// Whether this head is one of a group of readers or semaphore tasks that send their attempts
+    /// concurrently.
     is_member: bool,
 }
 
-/// The head position of a queue. A lease keeps it while it is held. Dropping it offers the position
-/// to the next waiter.
+/// The permission to be the head of a wait queue. After a grant, the lease keeps this permission,
+/// so that no local waiter sends attempts while the lock is held. Dropping this value lets the next
+/// waiter become the head.
 pub(crate) struct HeadPosition<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
-    /// The queue's generation when the position was taken. It is zero after the position was given
-    /// away, and for a detached head, which belongs to no queue.
+    /// The number that identifies this head to its queue. The queue changes its own number with
+    /// each new head, so a mismatch means that this head was replaced. The field is zero if this
+    /// value no longer represents the head, or if it never belonged to a queue.
     generation: u64,
 }
 
@@ -58,8 +63,9 @@ impl<H: Holding> QueueHead<H> {
         Self {
             position: HeadPosition::new(queues, key, promotion.generation),
             rank,
-            // The session's place in the store's queue was requested for an exclusive lock, so a
-            // reader or semaphore task cannot use it.
+            // A reader or semaphore task discards the session that it inherits from the previous
+            // head, because that session's place in the store's queue was requested for an
+            // exclusive lock.
             session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
@@ -94,8 +100,8 @@ impl<H: Holding> QueueHead<H> {
         Self::first(queues, key, 0, false)
     }
 
-    /// Promises the waiters that the head runs again within `timeout`. Returns `false` if another
-    /// waiter has taken the position.
+    /// Promises the waiters that the head's task runs again within `timeout`, so that they do not
+    /// replace it as stalled. Returns `false` if another task has already replaced this head.
     pub(crate) fn heartbeat(
         &self,
         now: Moment,
@@ -118,8 +124,8 @@ impl<H: Holding> QueueHead<H> {
         true
     }
 
-    /// Whether the head must check, before its first attempt, if a waiter of another process has a
-    /// claim on the lock: see `engine/acquire/claim.rs`.
+    /// Whether the head must check, before its first attempt, if a waiter of another process has
+    /// asked to acquire the lock next. See `engine/acquire/claim.rs`.
     pub(crate) fn is_claim_check_due(&self, now: Moment) -> bool {
         let position = &self.position;
         if self.is_member {
@@ -130,7 +136,8 @@ impl<H: Holding> QueueHead<H> {
             .is_claim_check_due(&position.key, position.generation, now)
     }
 
-    /// Schedules the next check for a claim, after a check that took `round_trip`.
+    /// Schedules the next check for whether a waiter of another process has asked to acquire the
+    /// lock next. `round_trip` is how long the last check took.
     pub(crate) fn reset_claim_timer(&self, round_trip: Duration) {
         let now = Moment::now();
         let position = &self.position;
@@ -164,8 +171,9 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the queue has a next waiter whose requirements satisfy `predicate`. The first call
-    /// on the head of a new queue assumes that there is no waiter, which saves locking the shard.
+    /// Whether the queue has a next waiter whose hand-off requirements satisfy `predicate`. If this
+    /// head has just created the queue, the first call returns `false` without looking, which saves
+    /// locking the queue's mutex.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -181,14 +189,16 @@ impl<H: Holding> QueueHead<H> {
             .is_some_and(|next| predicate(&next.requirements))
     }
 
-    /// Gives up the head position, and puts the task back into the queue at its earlier rank.
+    /// Turns the head back into an ordinary waiter, at the place in the queue that its original
+    /// arrival gives it.
     pub(crate) fn requeue(
         self,
         timeout: Duration,
         requirements: HandoffRequirements,
     ) -> Entered<H> {
         let position = &self.position;
-        // `self` is dropped after this call, which offers the position to the first waiter.
+        // `self` is dropped only after the task is back in the queue. The drop then lets the first
+        // waiter become the head.
         position
             .queues
             .reenter(&position.key, self.rank, timeout, requirements)
@@ -211,9 +221,10 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Makes `lease` the holder of the queue after a grant. Returns the generation, with which the
-    /// lease can [restore](HeadPosition::restore) the head position. A member of a group leaves the
-    /// queue instead, and gets zero.
+    /// Records in the queue that the store has granted the lock, and that `lease` now holds it.
+    /// Returns the number from which the lease can [restore](HeadPosition::restore) its
+    /// `HeadPosition`. For a reader or semaphore task, the lease does not block the queue: the task
+    /// leaves the queue, and the result is zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -236,8 +247,8 @@ impl<H: Holding> QueueHead<H> {
         std::mem::take(&mut self.position.generation)
     }
 
-    /// Records a grant to a member of the group: the group may grow, and the last failure is
-    /// outdated.
+    /// Records a grant to a reader or semaphore task. The grant lets more such tasks send attempts
+    /// concurrently, and clears the queue's last failure, which is now outdated.
     fn publish_grant(&self) {
         let mut shard = self.position.shard();
         let position = &self.position;
@@ -251,7 +262,8 @@ impl<H: Holding> QueueHead<H> {
         drop(failure);
     }
 
-    /// Gives up the place in the store's queue, and leaves the group.
+    /// Gives up this task's place in the store's queue, and removes the task from the group of
+    /// readers or semaphore tasks that send attempts concurrently.
     fn leave_group(&mut self) {
         let generation = std::mem::take(&mut self.position.generation);
         catch_panic(|| self.session = None);
@@ -300,8 +312,9 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Converts the position into its generation, without giving it up. A lease stores only this
-    /// number, because it has the key and the queues already.
+    /// Converts this handle into the number from which `restore` can rebuild it, without letting
+    /// the next waiter become the head. A lease stores only this number, because it already has the
+    /// other fields of the handle.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }
@@ -318,16 +331,17 @@ impl<H: Holding> HeadPosition<H> {
         self.queues.shard(&self.key)
     }
 
-    /// Gives up the position, and passes `session` to the next head.
+    /// Stops being the queue head, and passes `session` (the subscription and the place in the
+    /// store's queue) to the next head.
     fn leave(&mut self, session: Option<Box<StoreSession>>) {
         let generation = std::mem::take(&mut self.generation);
         if generation == 0 {
             return;
         }
         catch_panic(|| {
-            // The next head may pause briefly so that other processes can get the lock. That helps
-            // only if the store sends wake-ups, because otherwise they would not notice a short
-            // pause.
+            // The next head may pause briefly so that other processes can get the lock. The pause
+            // helps only if the store sends wake-ups, because a process that polls would miss the
+            // short time in which the lock is free.
             let may_pause = self.queues.has_wakeups && !self.queues.is_in_order();
             let after = {
                 let mut shard = self.shard();

@@ -1,9 +1,9 @@
-//! The heartbeat, which lets waiters distinguish a head that is waiting from one that is no longer
-//! polled.
+//! The *heartbeat*: the queue head's promise to run again by a certain time. It lets waiters
+//! distinguish a head that is sleeping from a head whose future is no longer polled.
 //!
-//! The application may keep a future without polling it, and the queue has no task that could
-//! notice that. So before each wait, the head announces how long the wait can take. If the head has
-//! not run again by then, a waiter takes over.
+//! The application may keep a future without polling it, and the queue has no background task that
+//! could detect such a future. So before each wait, the queue head announces how long the wait can
+//! take. If the head has not run again by that time, a waiter replaces it.
 
 use std::time::Duration;
 
@@ -14,13 +14,14 @@ use crate::runtime::clock::Moment;
 pub(super) struct Heartbeat {
     pub(super) since: Moment,
     pub(super) timeout: Duration,
-    /// Whether the head sleeps for a retry delay that no wake-up can shorten. A waiter with a much
-    /// shorter delay may then take over.
+    /// Whether the head sleeps for a retry delay that no wake-up can shorten. If so, a waiter with
+    /// a much shorter retry delay may replace the head.
     pub(super) polls_without_wakeups: bool,
 }
 
 impl Heartbeat {
-    /// The heartbeat of a head that sends an attempt at `since`, with the time limit `timeout`.
+    /// Returns the promise of a queue head that sends an attempt at `since`: the head runs again
+    /// when the attempt's `timeout` has passed, at the latest.
     pub(super) fn attempt(since: Moment, timeout: Duration) -> Self {
         Self {
             since,

@@ -6,9 +6,9 @@
 //!
 //! # Structure
 //!
-//! [`WaitQueues`] maps keys to queues, in shards with a mutex each. A queue exists while it has a
-//! head, a holder or a waiter. No waker, and no destructor of an application's or a backend's
-//! value, runs while a shard is locked: see [`AfterUnlock`].
+//! [`WaitQueues`] maps keys to queues. The map is split into *shards*, each with its own mutex. A
+//! queue exists while it has a head, a holder or a waiter. Wakers, and the destructors of an
+//! application's or a backend's values, never run while a shard is locked: see [`AfterUnlock`].
 //!
 //! # States
 //!
@@ -20,51 +20,60 @@
 //!                           └─── accepted ─── Offered ◀──────── yes ──────────┴─ no ─▶ (no queue)
 //! ```
 //!
-//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. Its
-//!   *heartbeat* says when its task will run again.
-//! - *Held*: the head was granted the lock. Single attempts in this process fail as busy, without a
-//!   request. A released lease may *linger* in this state until the first waiter arrives
-//!   (`lease/linger.rs`).
+//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. It publishes
+//!   a *heartbeat*: the time by which its task will run again.
+//! - *Held*: the head was granted the lock. In this process, a call that does not wait fails as
+//!   busy, without a request. A released lease may *linger* in this state: it briefly keeps its
+//!   entry, so that it can be handed off if a waiter arrives (`lease/linger.rs`).
 //! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
-//!   lease off, the lease is part of the offer, and no request is sent.
-//! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them have the head
-//!   position together, and each gives it up when it gets its grant. See `group.rs`.
+//!   lease off, the waiter also gets that lease, and no request is sent.
+//! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them act as heads
+//!   concurrently, and each leaves the queue when it gets its grant. See `group.rs`.
 //!
 //! The *head position* is the permission to send attempts. A holder keeps the position until the
 //! store has responded to its release. A waiter's *rank* is its sequence number in the order of
 //! arrival.
 //!
-//! Each time the position changes hands, the queue gets a new *generation*. A head from an older
-//! generation has lost its position, and its calls have no effect on the queue.
+//! Each time the queue's head changes, the queue gets a new version number, its *generation*. A
+//! head that remembers an older generation has been replaced, and its calls have no effect on the
+//! queue.
 //!
 //! # Wake-ups
 //!
-//! A head that leaves wakes the first waiter, and a waiter that leaves with an offer wakes the
-//! next. A shutdown wakes all. The queue has no task or timer of its own.
+//! When the head leaves the queue, it wakes the first waiter to become the new head. If that waiter
+//! leaves instead, it wakes the next waiter. A shutdown wakes all waiters. The queue has no task or
+//! timer of its own.
 //!
 //! # Futures that are not polled
 //!
 //! Dropping a waiter or a head removes it from the queue. But a future can also exist without being
-//! polled, for example in a `select!` branch, or on a blocked runtime. It must not block the queue
-//! forever.
+//! polled, for example in a `select!` branch, or on a blocked runtime. Such a future must not block
+//! the queue forever.
 //!
-//! So waiters check the queue periodically: the first one every [`OFFER_TIMEOUT`], and those
-//! further back at least every [`MAX_POLL_INTERVAL`]. They take over the position from
+//! To detect a stalled task, waiters check the queue periodically: the first waiter every
+//! [`OFFER_TIMEOUT`], and the waiters further back at least every [`MAX_POLL_INTERVAL`]. A waiter
+//! makes itself the head if it finds one of these tasks blocking the queue:
 //!
-//! - a head that does not run by the end of its heartbeat, plus the offer timeout;
-//! - a waiter that does not accept an offer within the offer timeout;
+//! - a head that has missed the time by which it promised to run again by more than
+//!   `OFFER_TIMEOUT`;
+//! - a waiter that was woken to become the head, and has not done so within `OFFER_TIMEOUT`;
 //! - a holder whose deadline has passed, or whose release gets no response in time;
-//! - a head that gets no wake-ups, and sleeps for more than twice the waiter's longest retry delay.
+//! - a head that gets no wake-ups, and sleeps for more than twice the longest retry delay of the
+//!   waiter that checks.
 //!
-//! The first waiter may take over immediately. The other waiters wait longer: one more offer
-//! timeout for each doubling of the number of waiters ahead of them. So the waiters that are being
-//! polled keep their order. A waiter that was overtaken is marked as *skipped*: it keeps its rank,
-//! but active waiters get the offers until it is polled again. All other waiters are *active*.
+//! The first waiter may replace a stalled task immediately. Every other waiter waits longer: one
+//! more `OFFER_TIMEOUT` for each doubling of the number of waiters ahead of it. So the waiters that
+//! are being polled keep their order.
+//!
+//! A waiter that was overtaken because it was not polled is marked as *skipped*. All other waiters
+//! are *active*. A skipped waiter keeps its place in the queue, but until it is polled again, the
+//! active waiters are preferred as the next head.
 //!
 //! # What the next head inherits
 //!
-//! The next exclusive head inherits the subscription to wake-ups and the place in the store's queue
-//! (`StoreSession`), so that a process has one subscription per key.
+//! If the next head wants an exclusive lock, it inherits the previous head's subscription to
+//! wake-ups and its place in the store's queue (`StoreSession`). A process therefore has one
+//! subscription per key.
 //!
 //! # Fairness to other processes
 //!
@@ -72,7 +81,8 @@
 //!
 //! - for a few milliseconds, so that other processes can get the lock: see
 //!   `fairness/hold_streak.rs`;
-//! - while a waiter of another process has a claim on the lock: see `fairness/claim_check.rs`.
+//! - while a waiter of another process has asked to acquire the lock next: see
+//!   `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -107,8 +117,9 @@ use snapshot::Lateness;
 use state::QueueState;
 pub(crate) use waiter::{QueueCheck, QueuedWaiter};
 
-/// How long the head position is reserved for the waiter to which it was offered. After that, its
-/// task is assumed not to be running, and other waiters may take over.
+/// The time within which a waiter must become the queue head after it was woken for that purpose.
+/// After this time, its task is assumed not to be running, and another waiter may become the head
+/// instead.
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
 
 /// Every waiter checks the queue at least this often.
@@ -126,13 +137,15 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     /// The time until which waiters wait for this holder.
     fn deadline(&self) -> Deadline;
 
-    /// The holder as others see it; `None` if the lock is lost or released.
+    /// Describes the holder for the errors that other callers get. Returns `None` if the lock is
+    /// lost or released.
     fn describe(&self) -> Option<Holder>;
 
-    /// Tells the lease that the waiter to which it was offered has not accepted it.
+    /// Tells the lease that its hand-off failed, because the chosen waiter did not accept the
+    /// lease.
     ///
-    /// `position` is `Some` if that waiter still had the head position. The lease may then be
-    /// offered to the next waiter. With `None`, another task has become the head and is sending
+    /// If `position` is `Some`, no other task has become the queue head, so the lease may be
+    /// offered to the next waiter. If it is `None`, another task has become the head and is sending
     /// attempts, so the lease must be released.
     fn returned(self: &Arc<Self>, position: Option<HeadPosition<Self>>);
 
@@ -164,8 +177,9 @@ impl<H: Holding> WaitQueues<H> {
         lock(shard)
     }
 
-    /// Sets whether the store serves the waiters of all processes in order. A store with a queue
-    /// can be unable to use it, for example if its user lacks a permission.
+    /// Sets whether the store serves the waiters of all processes in FIFO order. This can change at
+    /// run time, because a store that supports a queue may be unable to use it, for example if the
+    /// client's account lacks a permission.
     pub(crate) fn set_order(&self, in_order: bool) {
         self.in_order.store(in_order, Ordering::Relaxed);
     }
@@ -174,10 +188,11 @@ impl<H: Holding> WaitQueues<H> {
         self.in_order.load(Ordering::Relaxed)
     }
 
-    /// Makes the caller the head for a single attempt, which it must send now and finish within
-    /// `timeout`. If the queue has a head without a recent busy response, the caller gets a
-    /// [detached](QueueHead::detached) head, because only the store can tell whether the lock is
-    /// busy.
+    /// Makes the caller the queue head for a single attempt, which it must send now and finish
+    /// within `timeout`. If another task is the head and has no recent busy response, only the
+    /// store can tell whether the lock is busy. The caller then gets a
+    /// [detached](QueueHead::detached) head, which lets it send the attempt without entering the
+    /// queue.
     ///
     /// # Errors
     ///
@@ -214,8 +229,9 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // If the offer includes a lease, that lease has expired. Otherwise `local_holder`
-                // would have found it.
+                // The stalled waiter that the caller replaces may have been offered a lease. That
+                // lease has expired, because `local_holder` above would have found a valid one, so
+                // it must be released.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -226,14 +242,15 @@ impl<H: Holding> WaitQueues<H> {
             Some(busy @ AttemptFailure::Busy { at, .. }) if at.until(&now) <= MAX_BUSY_AGE => {
                 Err(busy.into())
             }
-            // The previous holder or head is leaving, and a waiter of this process is next.
+            // Report the lock as busy: the previous holder or head is leaving, and a waiter of this
+            // process is next in line.
             None if !snapshot.is_acquiring() => Err(AttemptFailure::busy(now).into()),
             Some(_) | None => Ok(QueueHead::detached(self, key)),
         }
     }
 
-    /// Checks whether a single attempt for a shared lock can succeed now. Such an attempt does not
-    /// need the head position.
+    /// Checks whether a single attempt for a shared lock can succeed now. The caller does not have
+    /// to be the queue head to send such an attempt.
     ///
     /// # Errors
     ///
@@ -276,7 +293,8 @@ impl<H: Holding> WaitQueues<H> {
         self.enqueue(shard, key, rank, timeout, requirements)
     }
 
-    /// Puts a former head back into the queue, at its earlier `rank`.
+    /// Puts a former queue head back into the queue. `rank` is its original sequence number in the
+    /// order of arrival, so it regains its earlier place.
     pub(crate) fn reenter(
         self: &Arc<Self>,
         key: &LockKey,
@@ -292,8 +310,9 @@ impl<H: Holding> WaitQueues<H> {
         self.enqueue(shard, key, rank, timeout, requirements)
     }
 
-    /// Adds a waiter to the queue of `key`, which must exist. The holder is notified of the first
-    /// waiter only after the shard is unlocked, because the lock order is lease before shard.
+    /// Adds a waiter to the queue of `key`, which must exist. If this is the first waiter, notifies
+    /// the holder, but only after `shard` is unlocked. The notification locks the lease's mutex,
+    /// which must never be locked while a queue's mutex is held.
     fn enqueue(
         self: &Arc<Self>,
         mut shard: MutexGuard<'_, Shard<H>>,
@@ -315,8 +334,8 @@ impl<H: Holding> WaitQueues<H> {
         Entered::Waiter(waiter)
     }
 
-    /// Whether a lease has the head position of `generation`, and its queue has no waiter. If so,
-    /// the next waiter to arrive calls [`Holding::waiter_arrived`].
+    /// Whether the lock is still held by the lease that `generation` identifies, and no waiter is
+    /// in its queue. If so, the next waiter to arrive calls [`Holding::waiter_arrived`].
     pub(crate) fn is_held_without_waiters(&self, key: &LockKey, generation: u64) -> bool {
         let mut shard = self.shard(key);
         let queue = shard.current(key, generation);
@@ -324,9 +343,13 @@ impl<H: Holding> WaitQueues<H> {
             .is_some_and(|queue| matches!(queue.state, QueueState::Held(_)) && !queue.has_waiters())
     }
 
-    /// Offers `lease` to the next waiter. The lease must have the head position of `generation`.
-    /// Returns `None` if no waiter is active, or if `accepts` rejects the next waiter's
-    /// requirements.
+    /// Offers `lease` to the next waiter as a hand-off. Returns `None`, and changes nothing, in
+    /// these cases:
+    ///
+    /// - `generation`, the version of the queue that the lease remembers, is outdated.
+    /// - The queue has no waiter, or only waiters that were skipped because they are not being
+    ///   polled.
+    /// - `accepts` rejects the next waiter's requirements.
     pub(crate) fn offer(
         &self,
         key: &LockKey,
@@ -341,15 +364,16 @@ impl<H: Holding> WaitQueues<H> {
         queue.offer_lease(next, lease, now, accepts)
     }
 
-    /// Withdraws an offer of `lease` that no waiter has accepted, and calls [`Holding::returned`].
-    /// Returns whether there was such an offer.
+    /// Cancels the hand-off of `lease` if no waiter has accepted the lease yet, and calls
+    /// [`Holding::returned`]. Returns whether such a hand-off was pending.
     pub(crate) fn withdraw_offer(self: &Arc<Self>, key: &LockKey, lease: &Arc<H>) -> bool {
         let heartbeat = Heartbeat::attempt(Moment::now(), Duration::ZERO);
         let promotion = self.shard(key).withdraw_offer(key, lease, heartbeat);
         let Some(promotion) = promotion else {
             return false;
         };
-        // Dropping a head that has a lease calls `Holding::returned`.
+        // Dropping a `QueueHead` that contains the offered lease calls `Holding::returned` on that
+        // lease.
         drop(QueueHead::new(self, key, promotion.generation, promotion));
         true
     }
@@ -379,7 +403,8 @@ pub(crate) enum Entered<H: Holding> {
 /// Why a single attempt cannot be sent now.
 pub(crate) enum EnterError {
     Busy(AttemptFailure),
-    /// The holder's release is in flight or its lease lingers, and the queue has no waiter.
+    /// The queue has no waiter, but the previous holder's entry may still exist: its release is in
+    /// flight, or its lease is being kept briefly for a possible hand-off.
     Releasing,
 }
 

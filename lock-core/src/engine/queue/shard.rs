@@ -1,9 +1,10 @@
-//! A shard: the wait queues behind one mutex. Its methods create and remove queues, and give each
-//! transition its generation.
+//! A *shard*: a set of wait queues behind one mutex. Its methods create and remove queues. They
+//! also give a queue a new version number, its *generation*, whenever the queue's head changes.
 //!
 //! Keys are spread over shards, so that tasks with different locks rarely contend for the same
-//! mutex. The shard allocates the generations, so that a new queue for a key never reuses one.
-//! Otherwise a stale head of an earlier queue could pass as the head of the new one.
+//! mutex. The counter for the queues' version numbers belongs to the shard, so that a new queue for
+//! a key never reuses a number of an earlier queue. With a reused number, a stale head of the
+//! earlier queue could be mistaken for the head of the new queue.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -22,8 +23,8 @@ use crate::types::key::{KeyHash, LockKey};
 
 pub(super) struct Shard<H> {
     pub(super) queues: HashMap<LockKey, WaitQueue<H>, KeyHash>,
-    /// Whether a shutdown has begun. A waiter reads this flag and stores its waker under one lock
-    /// of the mutex, so the waiter either sees the shutdown or is woken by it.
+    /// Whether a shutdown has begun. A waiter reads this flag and stores its waker in the same
+    /// critical section, so the waiter either sees the shutdown or is woken by it.
     pub(super) is_closed: bool,
     last_generation: u64,
     stopped_timers: StoppedTimers,
@@ -43,14 +44,16 @@ impl<H> Default for Shard<H> {
 /// The result of removing a waiter.
 pub(super) enum Removal<H> {
     Done(AfterUnlock<H>),
-    /// A lease was offered to the waiter. The waiter is the head now, and must return the lease.
+    /// The waiter was about to get a lease by hand-off. It has been made the queue head, so that it
+    /// can give the lease back.
     MustReturnLease(Promotion<H>),
 }
 
-/// The result of a waiter's check for an offer.
+/// The result of a waiter's check for whether it may become the queue head.
 pub(super) enum Acceptance<H> {
     Promoted(Promotion<H>),
-    /// The waiter stays in the queue. The unused waker must be dropped after the shard is unlocked.
+    /// The waiter stays in the queue. `_waker` is no longer needed, but must be dropped only after
+    /// the queue's mutex is unlocked.
     StillWaiting {
         _waker: Option<Waker>,
     },
@@ -62,8 +65,9 @@ impl<H: Holding> Shard<H> {
         self.last_generation
     }
 
-    /// Creates the queue of `key` with the caller as its head. Returns the queue's generation,
-    /// which is also the head's rank, or `None` if the key has a queue already.
+    /// Creates the queue of `key` with the caller as its head. Returns the new queue's version
+    /// number, which also serves as the caller's sequence number in the order of arrival. Returns
+    /// `None` if the key has a queue already.
     pub(super) fn create(
         &mut self,
         key: &LockKey,
@@ -83,15 +87,16 @@ impl<H: Holding> Shard<H> {
         Some(generation)
     }
 
-    /// The queue of `key`, if it is still in this generation.
+    /// Returns the queue of `key` if its version number is still `generation`, which means that its
+    /// head has not changed.
     pub(super) fn current(&mut self, key: &LockKey, generation: u64) -> Option<&mut WaitQueue<H>> {
         let queue = self.queues.get_mut(key);
         queue.filter(|queue| queue.generation == generation)
     }
 
-    /// Removes the head or the holder, and offers the head position to the next waiter. If there
-    /// are no waiters, removes the queue. With `may_pause`, the next head pauses if this process
-    /// has had the lock for a long time.
+    /// Removes the head or the holder from the queue, and lets the next waiter become the head. If
+    /// there are no waiters, removes the queue. If `may_pause` is set and this process has had the
+    /// lock for a long time, the next head delays its first attempt in favour of other processes.
     pub(super) fn leave_head(
         &mut self,
         key: &LockKey,
@@ -121,8 +126,9 @@ impl<H: Holding> Shard<H> {
         AfterUnlock::wake(queue.offer_position(next, now)).with_session(replaced)
     }
 
-    /// Whether the head of this `generation` must check for a claim. Starts the queue's claim timer
-    /// if it is not running yet.
+    /// Whether the queue head that `generation` identifies must now check if a waiter of another
+    /// process has asked to acquire the lock next. Starts the timer for these checks if it is not
+    /// running yet.
     pub(super) fn is_claim_check_due(
         &mut self,
         key: &LockKey,
@@ -137,7 +143,8 @@ impl<H: Holding> Shard<H> {
         })
     }
 
-    /// Removes the member `rank` from the group. The last member gives up the head position.
+    /// Removes the task with the arrival number `rank` from the group of readers or semaphore tasks
+    /// that act as queue heads. If it was the last member, the next waiter may become the head.
     pub(super) fn leave_group(
         &mut self,
         key: &LockKey,
@@ -154,8 +161,8 @@ impl<H: Holding> Shard<H> {
         self.leave_head(key, generation, None, false)
     }
 
-    /// Removes the waiter at `rank`. If the head position was offered to it, the next waiter gets
-    /// the offer.
+    /// Removes the waiter with the arrival number `rank`. If that waiter was chosen as the next
+    /// queue head, the next waiter is chosen instead.
     pub(super) fn remove_waiter(&mut self, key: &LockKey, rank: u64) -> Removal<H> {
         let next = self.next_generation();
         let Some(queue) = self.queues.get_mut(key) else {
@@ -181,10 +188,12 @@ impl<H: Holding> Shard<H> {
         Removal::Done(after.with_waker(removed.and_then(|waiter| waiter.waker)))
     }
 
-    /// Lets the caller take over a head position that the caller saw in `generation`, late by the
-    /// time `overdue`. Returns `None` if the queue has changed since, or if waiters ahead of the
-    /// caller still have time to take the position. `rank` is `None` for a caller that is not a
-    /// waiter in the queue.
+    /// Makes the caller the queue head in place of a task that has been stalled for the time
+    /// `overdue`. `generation` is the version of the queue in which the caller saw that task.
+    /// `rank` is the caller's arrival number, or `None` if the caller is not a waiter in the queue.
+    ///
+    /// Returns `None` if the queue's head has changed in the meantime, or if waiters ahead of the
+    /// caller still have time to replace the stalled task.
     pub(super) fn overtake(
         &mut self,
         key: &LockKey,
@@ -198,7 +207,8 @@ impl<H: Holding> Shard<H> {
         let before = rank.unwrap_or(u64::MAX);
         let mut ahead = queue.waiters.active_before(before);
         if let QueueState::Offered(offer) = &queue.state {
-            // The waiter that has ignored the offer does not count as being ahead of the caller.
+            // The stalled waiter, which was chosen as the next head but has not responded, does not
+            // count as being ahead of the caller.
             let counts = offer.rank < before && queue.waiters.is_active(offer.rank);
             ahead = ahead.saturating_sub(usize::from(counts));
         }
@@ -209,8 +219,9 @@ impl<H: Holding> Shard<H> {
         Some(queue.promote(next, rank, heartbeat))
     }
 
-    /// Makes the waiter at `rank` the head if the position is offered to it, or a member of the
-    /// group that has the position. Otherwise stores `waker`, which a later offer wakes.
+    /// Makes the waiter with the arrival number `rank` a queue head, if it was chosen as the next
+    /// head or can join the readers or semaphore tasks that are heads now. If it must keep waiting,
+    /// stores `waker`, so that the waiter can be woken when it is chosen.
     pub(super) fn accept_offer(
         &mut self,
         key: &LockKey,
@@ -241,7 +252,8 @@ impl<H: Holding> Shard<H> {
         }
     }
 
-    /// Ends the offer of `lease`, and skips the waiter that did not accept it.
+    /// Cancels the pending hand-off of `lease`. The waiter that did not accept the lease is marked
+    /// as skipped, so that other waiters go first until it is polled again.
     pub(super) fn withdraw_offer(
         &mut self,
         key: &LockKey,

@@ -1,9 +1,10 @@
-//! A snapshot of a queue, from which a waiter learns the lock's holder, and whether it may become
-//! the head.
+//! A copy of a wait queue's state. A waiter uses the copy to learn who holds the lock, and whether
+//! it may become the queue head.
 //!
-//! The lock order is lease before shard, so a waiter cannot read the holder's lease while it has
-//! the shard locked. It copies the queue's state, unlocks the shard, and decides based on the copy.
-//! Before a takeover, it checks that the queue still has the copy's generation.
+//! To prevent deadlocks, a lease's mutex must never be locked while a queue's mutex is held. So a
+//! waiter copies the queue's state, unlocks the queue, and only then reads the holder's lease.
+//! Before it replaces a stalled task, the waiter checks that the queue's head has not changed since
+//! the copy was made.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -15,34 +16,36 @@ use crate::policy::MIN_DELAY;
 use crate::runtime::clock::Moment;
 use crate::types::holder::Holder;
 
-/// A copy of a queue's state, to be examined after the shard is unlocked.
+/// A copy of a queue's state, to be examined after the queue's mutex is unlocked.
 pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
     pub(super) waiters_ahead: usize,
-    /// Whether the position is offered to a waiter that was skipped before.
+    /// Whether the waiter that was chosen as the next head is marked as skipped, because it was not
+    /// polled in time on an earlier occasion.
     pub(super) offered_to_skipped: bool,
 }
 
-/// The state of the head position. A group counts as one head that is acquiring.
+/// What the task at the front of the queue is doing. A group of readers or semaphore tasks that
+/// send attempts concurrently counts as a single task in the state `Acquiring`.
 enum Position<H> {
     Acquiring(Option<Heartbeat>),
     Held(Weak<H>),
     Offered(Offer<H>),
 }
 
-/// Whether the task that has the head position is overdue.
+/// Whether the task at the front of the queue has missed the time by which it had to make progress.
 #[derive(Clone, Copy)]
 pub(super) enum Lateness {
-    /// The task is late by this time, and the first waiter may take the position.
+    /// The task is late by this time, and the first waiter may replace it as the queue head.
     Overdue(Duration),
-    /// The task has this much time left.
+    /// The task has this much time left before it counts as stalled.
     DueIn(Duration),
 }
 
 impl<H> WaitQueue<H> {
-    /// Returns a snapshot of the queue for the waiter at `rank`. A caller that is not in the queue
-    /// passes `None`, and counts as behind all waiters.
+    /// Copies the queue's state for the waiter with the arrival number `rank`. A caller that is not
+    /// in the queue passes `None`, and counts as behind all waiters.
     pub(super) fn snapshot(&self, rank: Option<u64>) -> QueueSnapshot<H> {
         let (position, offered_to_skipped) = match &self.state {
             QueueState::Acquiring(heartbeat) => (Position::Acquiring(Some(*heartbeat)), false),
@@ -77,8 +80,8 @@ impl<H: Holding> QueueSnapshot<H> {
     }
 
     /// Returns whether the task at the head of the wait queue has stalled, so that the next waiter
-    /// may replace it. `max_delay` is the caller's longest retry delay. A head that polls without
-    /// wake-ups counts as stalled after at most twice that time without a heartbeat.
+    /// may replace it. `max_delay` is the caller's longest retry delay. A head that gets no
+    /// wake-ups also counts as stalled once it has slept for twice `max_delay`.
     pub(super) fn lateness(&self, now: Moment, max_delay: Option<Duration>) -> Lateness {
         let (since, limit) = match &self.position {
             Position::Acquiring(None) => return Lateness::Overdue(Duration::MAX),
@@ -112,15 +115,17 @@ impl<H: Holding> QueueSnapshot<H> {
         }
     }
 
-    /// The time until the waiter's next check of the queue, if the position becomes overdue in
-    /// `left`. Waiters further back check less often.
+    /// Returns how long the waiter sleeps before it checks the queue again. `left` is the time
+    /// until the task at the front of the queue counts as stalled. Waiters further back check less
+    /// often.
     pub(super) fn next_check(&self, left: Duration) -> Duration {
         let factor = doublings(self.waiters_ahead).saturating_add(1);
         let interval = OFFER_TIMEOUT.saturating_mul(factor);
         left.clamp(MIN_DELAY, interval.min(MAX_POLL_INTERVAL))
     }
 
-    /// The holder, if a task of this process has a valid lease, or is being offered one.
+    /// Describes the holder if a task of this process has a valid lease, or is about to get a valid
+    /// lease by hand-off.
     pub(super) fn local_holder(&self) -> Option<Holder> {
         match &self.position {
             Position::Acquiring(_) => None,

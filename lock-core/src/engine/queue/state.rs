@@ -1,7 +1,8 @@
-//! The state of one wait queue and its transitions. All of this runs while the queue's shard is
-//! locked.
+//! The state of one wait queue and its transitions. All code in this module runs while the queue's
+//! mutex is locked.
 //!
-//! A transition only changes data, and returns the tasks to wake. `mod.rs` has the diagram.
+//! A state transition only changes data. It wakes no task itself, but returns the wakers to its
+//! caller. `mod.rs` has the state diagram.
 
 use std::sync::{Arc, Weak};
 use std::task::Waker;
@@ -25,8 +26,8 @@ pub(super) struct WaitQueue<H> {
     /// How long this process has had the lock. `None` until a holder releases the lock in the store
     /// while the queue has waiters.
     streak: Option<Box<HoldStreak>>,
-    /// When to check for another process's claim. The timer is `None` until a queue head asks for
-    /// the first time whether a check is due.
+    /// When to check whether a waiter of another process has asked to acquire the lock next. The
+    /// timer is `None` until a queue head first asks whether such a check is due.
     pub(super) claim_timer: Option<ClaimTimer>,
 }
 
@@ -37,7 +38,8 @@ pub(super) enum QueueState<H> {
     Offered(Offer<H>),
 }
 
-/// An offer of the head position to the waiter with this `rank`. A hand-off includes a lease.
+/// An invitation to the waiter with the arrival number `rank` to become the queue head. In a
+/// hand-off, the invitation includes the previous holder's lease.
 pub(super) struct Offer<H> {
     pub(super) rank: u64,
     pub(super) since: Moment,
@@ -47,18 +49,22 @@ pub(super) struct Offer<H> {
 /// The values that a task receives from the queue when it becomes the head.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
-    /// Whether the head is a member of a group that shares the head position.
+    /// Whether the new head is one of a group of readers or semaphore tasks that send their
+    /// attempts concurrently.
     pub(super) is_member: bool,
-    /// The wakers of further waiters that may join the group. The new head wakes them.
+    /// The wakers of further readers or semaphore tasks that may send their attempts concurrently
+    /// with the new head. The new head wakes them.
     pub(super) joining: Vec<Waker>,
     pub(super) session: Option<Box<StoreSession>>,
     pub(super) lease: Option<Arc<H>>,
-    /// Whether the position was first offered to another waiter, which did not accept it.
+    /// Whether the task becomes the head in place of another waiter, which was chosen as the next
+    /// head but did not respond in time.
     pub(super) took_over: bool,
     /// The new head must wait this long before its first attempt, so that other processes can get
     /// the lock.
     pub(super) pause: Duration,
-    /// Wakers that are no longer needed. They must not be dropped while the shard is locked.
+    /// Wakers that are no longer needed. They must not be dropped while the queue's mutex is
+    /// locked.
     pub(super) _wakers: (Option<Waker>, Option<Waker>),
 }
 
@@ -78,8 +84,8 @@ impl<H: Holding> WaitQueue<H> {
         !self.waiters.is_empty()
     }
 
-    /// The holder's lease, if the queue has no waiters. The returned lease must be dropped after
-    /// the shard is unlocked.
+    /// Returns the holder's lease if the queue has no waiters. The caller must drop the lease only
+    /// after it has unlocked the queue's mutex.
     pub(super) fn holder_without_waiters(&self) -> Option<Arc<H>> {
         match &self.state {
             QueueState::Held(lease) if !self.has_waiters() => lease.upgrade(),
@@ -99,7 +105,9 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Makes the waiter at `rank` a member of the group, if there is a group with room for it.
+    /// Adds the waiter with the arrival number `rank` to the group of readers or semaphore tasks
+    /// that act as queue heads. Returns `None` if there is no such group, or if the waiter may not
+    /// join it yet.
     pub(super) fn join(
         &mut self,
         rank: u64,
@@ -126,7 +134,8 @@ impl<H: Holding> WaitQueue<H> {
         })
     }
 
-    /// Takes the wakers of the waiters that may join the group, if there is one.
+    /// Takes the wakers of the waiters that may join the readers or semaphore tasks that act as
+    /// queue heads. The result is empty if the queue has no such heads.
     pub(super) fn take_joining(&mut self) -> Vec<Waker> {
         let QueueState::Sharing(group) = &self.state else {
             return Vec::new();
@@ -135,7 +144,9 @@ impl<H: Holding> WaitQueue<H> {
         joining.filter_map(|waiter| waiter.waker.take()).collect()
     }
 
-    /// Records a release at the store, after which the next waiter may have to pause.
+    /// Records that this process has released the lock at the store. If this process has had the
+    /// lock for a long time, the next waiter must delay its first attempt in favour of other
+    /// processes.
     pub(super) fn continue_streak(&mut self, now: Moment) {
         if let Some(next) = self.waiters.front() {
             let streak = &mut self.streak;
@@ -151,8 +162,8 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Makes the waiter at `rank` the head. If `rank` is `None`, the new head is a caller that was
-    /// not in the queue.
+    /// Makes the waiter with the arrival number `rank` the queue head. If `rank` is `None`, the new
+    /// head is a caller that was not in the queue.
     pub(super) fn promote(
         &mut self,
         generation: u64,
@@ -166,8 +177,10 @@ impl<H: Holding> WaitQueue<H> {
             _ => (None, false),
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
-        // A reader or semaphore task starts a head group. The exception is one that was offered an
-        // exclusive lease: it cannot use the lease, and needs the head position to give it back.
+        // A reader or semaphore task starts a group, so that similar waiters can send their
+        // attempts concurrently with it. But if the task receives an exclusive lease by hand-off,
+        // it becomes the only head: it cannot use the lease, and only a sole head can give a lease
+        // back.
         let member = waiter
             .as_ref()
             .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());
@@ -187,7 +200,7 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Offers the head position to the next waiter, and returns its waker.
+    /// Invites the next waiter to become the queue head, and returns that waiter's waker.
     pub(super) fn offer_position(&mut self, generation: u64, now: Moment) -> Option<Waker> {
         let next = self.waiters.front()?;
         self.generation = generation;
@@ -199,8 +212,9 @@ impl<H: Holding> WaitQueue<H> {
         next.waker.take()
     }
 
-    /// Offers the head position and `lease` to the next waiter, if that waiter is active and
-    /// `accepts` returns true for its requirements.
+    /// Invites the next waiter to become the queue head and to take over `lease`. Does nothing if
+    /// that waiter was skipped because it is not being polled, or if `accepts` rejects its
+    /// requirements.
     pub(super) fn offer_lease(
         &mut self,
         generation: u64,
@@ -222,8 +236,9 @@ impl<H: Holding> WaitQueue<H> {
     }
 }
 
-/// The number of binary digits of `ahead`: 0, 1, 2, 2, 3, 3, 3, 3, 4 for 0 to 8. A waiter with
-/// `ahead` waiters before it waits that many offer timeouts before it takes an overdue position.
+/// Returns the number of binary digits of `ahead`, for example 0 for 0, 1 for 1, 2 for 2 or 3, and
+/// 3 for 4 to 7. A waiter that has `ahead` waiters before it waits this multiple of `OFFER_TIMEOUT`
+/// before it replaces a stalled queue head.
 pub(super) fn doublings(ahead: usize) -> u32 {
     usize::BITS.saturating_sub(ahead.leading_zeros())
 }

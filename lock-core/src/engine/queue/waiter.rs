@@ -1,7 +1,7 @@
 //! A waiter in a queue. It has no time limit of its own: `engine/acquire/wait.rs` decides when it
 //! gives up.
 //!
-//! A waiter sleeps until the head position is offered to it. It also checks the queue on a timer,
+//! A waiter sleeps until it is woken to become the queue head. It also checks the queue on a timer,
 //! because the task ahead of it may never run again.
 
 use std::future::poll_fn;
@@ -32,7 +32,7 @@ pub(crate) struct QueuedWaiter<H: Holding> {
 pub(crate) enum QueueCheck<H: Holding> {
     /// The waiter has become the head.
     Promoted(QueueHead<H>),
-    /// The waiter must check again within this time.
+    /// The waiter is not the head yet, and must check the queue again within this time.
     CheckAgainIn(Duration),
 }
 
@@ -52,8 +52,8 @@ impl<H: Holding> QueuedWaiter<H> {
         }
     }
 
-    /// Makes the waiter the head if the position is offered to it, or if the task with the position
-    /// is late. `max_delay` is the waiter's longest retry delay.
+    /// Makes the waiter the queue head if it was chosen as the next head, or if the task at the
+    /// front of the queue has stalled. `max_delay` is the waiter's longest retry delay.
     pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> QueueCheck<H> {
         let heartbeat = Heartbeat::attempt(now, self.timeout);
         let (promotion, snapshot) = {
@@ -92,9 +92,11 @@ impl<H: Holding> QueuedWaiter<H> {
         }
     }
 
-    /// Waits until the position is offered to this waiter. Returns `None` if the queues are closed.
+    /// Waits until this waiter becomes the queue head. Returns `None` if a shutdown has closed the
+    /// queues.
     ///
-    /// This method is cancel safe: the next call finds any offer that was made in the meantime.
+    /// This method is cancel safe: if the waiter is chosen as the next head between two calls, the
+    /// second call still makes it the head.
     pub(crate) async fn offered(&mut self) -> Option<QueueHead<H>> {
         poll_fn(|context| {
             let waker = Some(context.waker().clone());
@@ -113,8 +115,9 @@ impl<H: Holding> QueuedWaiter<H> {
         .await
     }
 
-    /// Returns a detached head for one last attempt, if this reader or semaphore task was held back
-    /// only by the group's size limit. The lock may still have room for it.
+    /// Lets a reader or semaphore task that is about to give up send one last attempt, outside the
+    /// queue. Returns `Some` only if the task was held back just by the limit on concurrent
+    /// attempts, because the lock may then still have room for another holder.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;
@@ -160,7 +163,8 @@ impl<H: Holding> QueuedWaiter<H> {
         };
         match removed {
             Removal::Done(after) => after.run(),
-            // Dropping the head returns the lease that was offered.
+            // The waiter was about to get a lease by hand-off. Dropping the `QueueHead` passes that
+            // lease to the next waiter or releases it.
             Removal::MustReturnLease(promotion) => drop(self.promoted(promotion)),
         }
     }

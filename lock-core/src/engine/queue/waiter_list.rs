@@ -1,7 +1,7 @@
 //! The waiters of one queue, in FIFO order. This is plain data, and wakes no tasks.
 //!
-//! A waiter that is not being polled is skipped, but keeps its rank. So it delays no other waiter,
-//! and regains its position in the order when it is polled again.
+//! A waiter whose future is not being polled is skipped, but stays in the list. So it delays no
+//! other waiter, and regains its place in the order when it is polled again.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -10,7 +10,7 @@ use super::HandoffRequirements;
 use super::group::size_limit;
 use crate::engine::subscription::StoreSession;
 
-/// The waiters, sorted by rank. The list is boxed, because most queues never have a waiter.
+/// The waiters, in order of arrival. The list is boxed, because most queues never have a waiter.
 #[derive(Default)]
 pub(super) struct Waiters(Option<Box<List>>);
 
@@ -20,7 +20,7 @@ struct List {
     /// The subscription and the place in the store's queue that the last head has left to the next
     /// head.
     session: Option<Box<StoreSession>>,
-    /// The number of grants to members of a group since the last failed attempt.
+    /// The number of grants to readers or semaphore tasks since the last failed attempt.
     grants_in_a_row: usize,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Waiter {
     /// Waiters that arrived earlier have a lower rank.
     pub(super) rank: u64,
     pub(super) waker: Option<Waker>,
-    /// Whether another task took the head position because this waiter was not polled in time. The
+    /// Whether another task became the queue head because this waiter was not polled in time. The
     /// next poll of this waiter clears the flag.
     pub(super) skipped: bool,
     pub(super) requirements: HandoffRequirements,
@@ -43,8 +43,8 @@ impl Waiters {
         self.0.iter().flat_map(|list| &list.waiters)
     }
 
-    /// Keeps the `StoreSession` of the last head for the next head, and returns the session that it
-    /// replaces.
+    /// Stores the subscription and the place in the store's queue (`session`) that a departing head
+    /// leaves for the next head. Returns the session that was stored before, if it is replaced.
     pub(super) fn keep_session(
         &mut self,
         session: Option<Box<StoreSession>>,
@@ -57,7 +57,8 @@ impl Waiters {
         self.0.as_mut()?.session.take()
     }
 
-    /// Records whether the store has granted the attempt of a member of a group.
+    /// Updates the number of consecutive grants, which determines how many readers or semaphore
+    /// tasks may send attempts concurrently. A failed attempt resets the number to zero.
     pub(super) fn record_attempt(&mut self, is_granted: bool) {
         if let Some(list) = &mut self.0 {
             let grants = list.grants_in_a_row.saturating_add(1);
@@ -65,8 +66,9 @@ impl Waiters {
         }
     }
 
-    /// The active waiters at the front of the queue that fit into a group that has `members`
-    /// members.
+    /// Returns the readers or semaphore tasks at the front of the queue that may start to send
+    /// attempts, given that `members` tasks already do so. Ignores waiters that were skipped
+    /// because they are not being polled.
     pub(super) fn joining(&mut self, members: usize) -> impl Iterator<Item = &mut Waiter> {
         let grants = self.0.as_ref().map_or(0, |list| list.grants_in_a_row);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
@@ -78,19 +80,21 @@ impl Waiters {
         })
     }
 
-    /// Whether the waiter at `rank` and all ahead of it are readers or semaphore tasks.
+    /// Whether the waiter with the arrival number `rank`, and all waiters ahead of it, are readers
+    /// or semaphore tasks.
     pub(super) fn are_shared_up_to(&self, rank: u64) -> bool {
         let mut leading = self.iter().take_while(|waiter| waiter.rank <= rank);
         leading.all(|waiter| waiter.requirements.is_shared())
     }
 
-    /// The number of waiters ahead of `rank`.
+    /// The number of waiters that arrived before the waiter with the arrival number `rank`.
     pub(super) fn count_before(&self, rank: u64) -> usize {
         let (Ok(index) | Err(index)) = self.index(rank);
         index
     }
 
-    /// Finds `rank` like `binary_search`: `Err` has the index at which it would be inserted.
+    /// Finds the index of the waiter with the arrival number `rank`. As with `binary_search`, `Err`
+    /// has the index at which a missing waiter would be inserted.
     fn index(&self, rank: u64) -> Result<usize, usize> {
         let Some(list) = &self.0 else {
             return Err(0);
@@ -105,7 +109,7 @@ impl Waiters {
         }
     }
 
-    /// Inserts a waiter at the place of its rank.
+    /// Inserts a waiter so that the list stays sorted by `rank`, the sequence number of arrival.
     pub(super) fn insert(&mut self, rank: u64, requirements: HandoffRequirements) {
         let (Ok(index) | Err(index)) = self.index(rank);
         let waiter = Waiter {
@@ -128,14 +132,16 @@ impl Waiters {
         self.0.as_mut()?.waiters.get_mut(index)
     }
 
-    /// The waiter that gets the next offer: the first active one, or the first if all were skipped.
+    /// Returns the waiter that should become the next queue head: the first waiter that was not
+    /// skipped for not being polled. If all waiters were skipped, returns the first of them.
     pub(super) fn front(&mut self) -> Option<&mut Waiter> {
         let active = self.iter().position(|waiter| !waiter.skipped);
         let list = self.0.as_mut()?;
         list.waiters.get_mut(active.unwrap_or_default())
     }
 
-    /// The number of active waiters ahead of `rank`.
+    /// The number of waiters that arrived before the waiter `rank`, without those that were skipped
+    /// because they are not being polled.
     pub(super) fn active_before(&self, rank: u64) -> usize {
         let ahead = self.iter().take(self.count_before(rank));
         ahead.filter(|waiter| !waiter.skipped).count()
@@ -149,7 +155,8 @@ impl Waiters {
         waiter.is_some_and(|waiter| !waiter.skipped)
     }
 
-    /// Marks all waiters ahead of `rank` as skipped.
+    /// Marks all waiters that arrived before the waiter `rank` as skipped, so that other waiters go
+    /// first until the skipped waiters are polled again.
     pub(super) fn skip_before(&mut self, rank: u64) {
         let end = self.count_before(rank);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
