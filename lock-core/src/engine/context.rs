@@ -1,8 +1,9 @@
 //! Everything that the clones of one [`Locks`](crate::Locks) share.
 //!
 //! The store client and the wait queues are shared by all runtimes. Timers and tasks belong to one
-//! runtime, which may shut down while locks are still held. So each runtime gets its own schedule,
-//! which is created on its first call.
+//! runtime, which may shut down while locks are still held. So each runtime gets its own
+//! *schedule*, the timer queue for its leases. The schedule is created when the runtime first uses
+//! a lock.
 
 use std::fmt;
 use std::sync::{Arc, RwLock};
@@ -21,16 +22,17 @@ use crate::telemetry::misuse::{Misuse, MisuseLog};
 use crate::types::error::LockError;
 use crate::types::key::LockKey;
 
-/// A backend with its wait queues and schedules. The clones of a [`Locks`](crate::Locks) and their
-/// leases keep it alive.
+/// A backend, its wait queues, and one timer queue (`Schedule`) per runtime for the leases. The
+/// clones of a [`Locks`](crate::Locks) and their leases keep this context alive.
 pub(crate) struct Context<L: Holding + Scheduled> {
     pub(crate) store: Arc<StoreClient>,
     pub(crate) queues: Arc<WaitQueues<L>>,
     pub(crate) misuse: MisuseLog,
     /// The process that created this context.
     process: u32,
-    /// One schedule for each runtime. The kit's `PerRuntime` does not fit here: a schedule must
-    /// outlive its runtime while guards do, and `PerRuntime` would add a task to each runtime.
+    /// The timer queue (`Schedule`) for the leases of each runtime. The helper `PerRuntime` is not
+    /// used here for two reasons: a timer queue must survive its runtime as long as guards exist,
+    /// and `PerRuntime` would spawn an additional task on each runtime.
     schedules: RwLock<Vec<(Id, Arc<Schedule<L>>)>>,
 }
 
@@ -46,8 +48,8 @@ impl<L: Holding + Scheduled> Context<L> {
         })
     }
 
-    /// Returns the schedule of the current runtime, and creates it if necessary. Fails outside a
-    /// runtime, and on a runtime without timers.
+    /// Returns the timer queue for the leases of the current runtime, and creates it if necessary.
+    /// Fails outside a runtime, and on a runtime without timers.
     pub(crate) fn schedule(&self, key: &LockKey) -> Result<Arc<Schedule<L>>, LockError> {
         let no_runtime = || LockError::NoRuntime { key: key.clone() };
         let runtime = Handle::try_current().map_err(|_| no_runtime())?;
@@ -67,7 +69,8 @@ impl<L: Holding + Scheduled> Context<L> {
         // metrics recorder after `new` has run.
         #[cfg(feature = "metrics")]
         crate::telemetry::counters::register();
-        // This detects a fork: the child has a new runtime, so its first call finds no schedule.
+        // Warn if the process has forked. It is enough to check when a runtime first uses this
+        // context, because the child process has a new runtime.
         if self.process != std::process::id() {
             self.misuse.warn(Misuse::Forked);
         }
@@ -75,8 +78,8 @@ impl<L: Holding + Scheduled> Context<L> {
         if let Some(schedule) = find(&schedules) {
             return Ok(schedule);
         }
-        // Remove the schedules that nothing uses. Otherwise they would accumulate in a program that
-        // creates many runtimes, as tests do.
+        // Remove the timer queues that nothing uses any more. They would otherwise accumulate in a
+        // program that creates many runtimes, as tests do.
         schedules.retain(|(_, schedule)| Arc::strong_count(schedule) > 1);
         let any_runtime = self.store.capabilities.any_runtime;
         let may_use_library_thread = any_runtime && !threads::is_here() && !clock::is_virtual();

@@ -18,13 +18,14 @@
 //! 6. The store's clock does not jump ahead, and runs at most 1 % faster than the holder's
 //!    monotonic clock (`policy::validity`, `runtime/clock.rs`).
 //!
-//! Any code that releases, shortens or passes on an entry can break rule 3 or 4. A bug in code that
-//! only decides when to send an attempt or a renewal can cause a delay or a lost lock, but never a
-//! second holder.
+//! Any code that releases, shortens or passes on an entry can break mutual exclusion, by ending the
+//! entry while a valid guard relies on it (rules 3 and 4). A bug in code that only decides when to
+//! send an attempt or a renewal can cause a delay or a lost lock, but never a second holder.
 //!
 //! # The modules
 //!
-//! A module imports only modules that are further down in this table.
+//! The table lists the engine's modules from the highest layer to the lowest. A module imports only
+//! modules of lower layers.
 //!
 //! | Module | Job |
 //! |---|---|

@@ -1,10 +1,10 @@
 //! The session of a waiter at the store: its place in the store's queue, and its subscription to
 //! wake-ups.
 //!
-//! Getting a place and subscribing both cost requests, and the place determines when this process
-//! is served. So both belong to the process's wait queue, and outlive a single caller. Dropping a
-//! place removes it from the store in the background, because it would otherwise delay the waiters
-//! of other processes.
+//! Getting a place in the store's queue and subscribing to wake-ups both cost requests, and the
+//! place determines when this process is served. So both belong to the process's wait queue, and
+//! outlive a single caller. When a place is dropped, a background task removes it from the store,
+//! because an abandoned place would delay the waiters of other processes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -25,12 +25,14 @@ use crate::types::key::LockKey;
 #[derive(Default)]
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
-    /// [`Busy::is_queued`](crate::backend::Busy::is_queued) of the last attempt.
+    /// Whether the last busy response said that this waiter is in a FIFO queue at the store,
+    /// although the store does not guarantee FIFO order in general. See
+    /// [`Busy::is_queued`](crate::backend::Busy::is_queued).
     pub(crate) is_queued: bool,
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
-    /// How long the head waited for a request permit before its latest attempt.
+    /// How long the queue head waited for a flow-control permit before its latest attempt.
     pub(crate) queued: Duration,
     /// How long the store may hold back its response to the next attempt, while it waits for the
     /// lock to become free. Set only after a wake-up.
@@ -53,8 +55,9 @@ pub(crate) enum Subscription {
 }
 
 impl Subscription {
-    /// Waits for a wake-up, if `listens` is set. The confirmation of a pending subscription always
-    /// counts as a wake-up, because the lock may have been released just before it.
+    /// Waits for a wake-up. If `listens` is false, ignores the wake-ups of an active subscription.
+    /// When the store confirms a pending subscription, this method returns regardless of `listens`,
+    /// because the waiter may have missed a release just before the confirmation.
     pub(crate) async fn woken(&mut self, listens: bool) {
         match self {
             Self::Active(wakeup, _) if listens => return wakeup.notified().await,
@@ -70,7 +73,8 @@ impl Subscription {
     }
 }
 
-/// A place in the store's queue. Dropping the guard leaves that queue in the background.
+/// A waiter's place in the store's queue. Dropping this guard spawns a task that removes the place
+/// from the store.
 pub(crate) struct PlaceGuard {
     place: Place,
     store: Arc<StoreClient>,
@@ -78,20 +82,20 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
-    /// Makes a shutdown wait for this place. The field is dropped only after `drop` has counted the
-    /// request that removes the place as in flight. So a shutdown always sees either the place or
-    /// that request.
+    /// Counts this place as open, so that a shutdown waits until it is removed from the store.
+    /// `drop` counts the removal request as in flight before this field is dropped. So a shutdown
+    /// always sees either the open place or the request, and cannot finish between the two.
     _counted: Call<Arc<InFlight>>,
 }
 
 impl StoreSession {
-    /// How long the store must keep the place after an attempt, so that the next attempt arrives in
-    /// time.
+    /// How long the store must keep the waiter's place in its queue after an attempt. The time must
+    /// be long enough for the waiter's next attempt to arrive.
     ///
     /// The time is one second for the delay between attempts, plus twice the sum of the last round
-    /// trip and the last wait for a request permit, because both may take longer next time. The
-    /// result is between 3 and 30 s. The upper limit exists because a frozen waiter delays the
-    /// others for this long.
+    /// trip and the last wait for a flow-control permit. The sum is doubled because both may take
+    /// longer next time. The result is clamped to between 3 and 30 s. The upper limit exists
+    /// because the place of a frozen waiter blocks the waiters behind it for this long.
     pub(crate) fn max_silence(&self) -> Duration {
         let travel = self
             .round_trip
@@ -101,7 +105,8 @@ impl StoreSession {
         silence.clamp(USUAL_SILENCE, MAX_SILENCE)
     }
 
-    /// Keeps the place that the store returned with a busy response.
+    /// Records the waiter's place in the store's queue, which the store returned with a busy
+    /// response.
     pub(crate) fn update_place(
         &mut self,
         returned: Option<Place>,
@@ -112,7 +117,8 @@ impl StoreSession {
     ) {
         match (self.place.as_mut(), returned) {
             (Some(kept), Some(place)) if kept.place == place => {
-                // The place may have been inherited from a waiter on another runtime.
+                // Use the current runtime to remove the place later, because this head may have
+                // inherited the place from a waiter on another runtime.
                 kept.runtime = runtime.clone();
             }
             (_, Some(place)) => {
@@ -130,9 +136,9 @@ impl StoreSession {
         }
     }
 
-    /// Updates the session after a grant. The store removes the waiter's place when it grants the
-    /// lock. A subscription that may belong to that place is dropped, because the next attempt gets
-    /// a new place.
+    /// Updates the session after a grant. The store removes the waiter's place in its queue when it
+    /// grants the lock, so the next attempt gets a new place. A subscription that may be tied to
+    /// the old place is therefore dropped.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(
@@ -143,7 +149,8 @@ impl StoreSession {
         }
     }
 
-    /// Forgets the place, because the store has removed it.
+    /// Forgets the waiter's place in the store's queue without sending a request to remove it,
+    /// because the store has already removed it.
     fn forget_place(&mut self) {
         if let Some(mut place) = self.place.take() {
             place.is_owned = false;

@@ -1,16 +1,18 @@
-//! Background releases: of attempts with an unknown outcome, of dropped guards, and of releases
-//! that failed.
+//! Releases entries in the background: after an attempt with an unknown outcome, after a guard was
+//! dropped, and after a release failed.
 //!
 //! An entry without a guard blocks its lock until it expires. So a background task releases it, and
 //! retries with exponential backoff for as long as the entry may exist. There are two cases:
 //!
-//! - The entry of a guard already exists, so the task ends after the first response.
+//! - If the entry belonged to a guard, it was already created, so the task ends as soon as the
+//!   store responds to a release.
 //! - An attempt that got no response may create its entry at any later time. A release that finds
 //!   no entry therefore proves nothing, and a second release follows after a delay. If the attempt
-//!   or the store was slow, the write may be stalled, and the task continues until it has removed
-//!   the entry or the ttl has passed.
+//!   or the store was slow, the attempt's write may be stalled in the store. The task then
+//!   continues until it has removed the entry or the ttl has passed.
 //!
-//! These releases cannot harm another holder, because an owner is never reused for another attempt.
+//! A background release cannot harm another holder, because it removes only the entry of its own
+//! owner, and an owner is never reused for another attempt.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -32,12 +34,13 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
 
-/// A release that fails faster than this was rejected. One that fails more slowly may have been
-/// waiting for a connection that is still being opened.
+/// A release that fails faster than this is assumed to have been rejected, so it is not retried
+/// while its runtime shuts down. A release that fails more slowly may have been waiting for a
+/// connection that is still being opened, so a retry can succeed.
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
-/// Releases an owner's entry in the background when it is dropped, unless it was cancelled. The
-/// task runs on the runtime of the [`ReleaseLimiter`].
+/// A drop guard that spawns a background task to release an owner's entry, unless `cancel` was
+/// called. The task runs on the runtime of the [`ReleaseLimiter`].
 pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     store: &'a Arc<StoreClient>,
     releases: &'a Arc<ReleaseLimiter>,
@@ -61,8 +64,8 @@ struct BackgroundRelease<T> {
     timeouts: Timeouts,
     /// The latest time at which the entry expires if no release reaches the store.
     latest_expiry: Deadline,
-    /// Whether the request that creates the entry may still be in transit, so one release is not
-    /// enough.
+    /// Whether the attempt that creates the entry may still be in transit. If so, one release is
+    /// not enough, because the entry may appear after that release.
     may_appear_later: bool,
     /// A value that is kept alive until the first release gets a response or fails.
     until_response: Option<T>,
@@ -70,8 +73,9 @@ struct BackgroundRelease<T> {
     is_repeated: bool,
     /// How long the last request for this entry took.
     took: Duration,
-    /// Makes a shutdown wait for this task. It is `None` once the task only watches for an entry
-    /// that might still appear.
+    /// Counts this task as in flight, so that a shutdown waits for it. The field becomes `None` in
+    /// the task's last phase, which only sends further releases in case a stalled attempt still
+    /// creates the entry.
     call: Option<InFlightCall>,
     /// Why the last release has failed, for the log.
     error: Option<BackendError>,
@@ -113,8 +117,9 @@ impl<'a> CleanupGuard<'a> {
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
-    /// `keep` is dropped when the first release gets a response or fails. Pass `None` if the caller
-    /// sends a release of its own first: a missing entry is then not reported as a lost lock.
+    /// `keep` is dropped when the first background release gets a response or fails. Pass `None` if
+    /// the caller first sends a release of its own. That release may remove the entry, so the
+    /// background release then does not report a missing entry as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -155,9 +160,9 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         self.is_done = true;
     }
 
-    /// Starts the release immediately, for an attempt that `took` this long. The receiver resolves
-    /// when the first release gets a response or fails. The receiver always yields an error, which
-    /// has no meaning.
+    /// Starts the release immediately. `took` is how long the attempt took. The returned receiver
+    /// resolves when the first release gets a response or fails. It is only a signal: the sender is
+    /// dropped and never used, so the receiver always yields an error.
     pub(crate) fn start(mut self, took: Duration) -> oneshot::Receiver<()> {
         let (first_done, first) = oneshot::channel();
         self.spawn(Some(first_done), took);
@@ -182,7 +187,8 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             call: Some(self.store.owned_call()),
             error: None,
         };
-        // Dropping the guard of an uncontended lock takes this path.
+        // Avoid boxing the task, because this is a hot path: it runs whenever the guard of an
+        // uncontended lock is dropped.
         self.releases.spawner().spawn_unboxed(release);
     }
 }
@@ -198,8 +204,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 
     async fn run(&mut self, delay: Option<EndDelay>) {
         if self.call.is_none() {
-            // The job was restarted because its runtime shut down during the last phase of
-            // `watch_for_entry`. That phase must not delay the exit of the process.
+            // This task was restarted because its runtime shut down during the second phase of
+            // `watch_for_entry`, which only waits for a stalled attempt. Stop here, because that
+            // phase must not delay the exit of the process.
             return;
         }
         let was_slow = needs_permit(self.took, self.timeouts);
@@ -237,14 +244,15 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         if is_missing {
             store.abandoned.add(&self.key, &self.owner);
         }
-        // First phase: retry until the store responds to a release that was sent after a delay. A
-        // shutdown waits for this phase.
+        // First phase: sleep and send another release, until the store responds to one of these
+        // delayed releases. A shutdown waits for this phase.
         loop {
             boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // A store that recovers from a stall may process the release before the stalled
-            // attempt. So release once more.
+            // The previous release had an unknown outcome, and this release found no entry. A store
+            // that recovers from a stall may have processed this release before the stalled
+            // attempt, so release once more.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
@@ -257,9 +265,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
                 return store.losses.left_to_expire(&self.key, self.error.as_ref());
             }
         }
-        // Second phase, only if the attempt or the store was slow: the write may still be stalled,
-        // so keep releasing until the entry is found or must have expired. A shutdown cancels this
-        // phase.
+        // Second phase, only if the attempt or the store was slow: the attempt's write may still be
+        // stalled in the store. So keep sending releases until one removes the entry, or until the
+        // entry must have expired. A shutdown cancels this phase.
         self.call = None;
         is_missing &= was_slow || store.is_slow();
         let watch = async {
@@ -273,15 +281,17 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         store.unless_closed(boxed(watch)).await;
     }
 
-    /// Doubles the delay, but only up to 30 s. A long outage then causes few requests, and the lock
-    /// is still freed soon after it.
+    /// Returns the delay before the next retry: twice `pause`, but at most 30 s, and no longer than
+    /// the entry may still exist. So a long outage causes few requests, and the lock is still freed
+    /// soon after the outage ends.
     fn next_pause(&self, pause: Duration) -> Duration {
         let longest = MAX_EXTENDED_TIMEOUT.saturating_mul(3);
         pause.saturating_mul(2).min(longest).min(self.time_left())
     }
 
-    /// Sleeps before the next release. A shutdown shortens the delay to one operation timeout,
-    /// because after a long outage the backoff exceeds the time limit of the shutdown.
+    /// Sleeps for `pause` before the next release. A shutdown shortens the sleep to one operation
+    /// timeout. After a long outage, the full backoff would exceed the time limit of the shutdown,
+    /// and the release would not be sent.
     async fn pause(&mut self, pause: Duration) {
         let start = Moment::now();
         let shortest = pause.min(self.timeouts.usual);
@@ -310,7 +320,8 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
-            // Bypass the window, whose permits may belong to tasks of the runtime that is shutting
+            // Pretend that the last request was fast, so that `release` does not wait for a
+            // flow-control permit. The permits may belong to tasks of the runtime that is shutting
             // down.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
@@ -324,12 +335,12 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         let mut request_permit = None;
-        // The attempt may have failed because the store is overloaded. Its release must not add to
-        // the overload.
+        // The attempt may have failed because the store is overloaded. So if the last request was
+        // slow, wait for a flow-control permit, in order not to add to the overload.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait for a request permit, and count a timeout as a failed release. The
-            // task then notices when its attempt has dropped out of `AbandonedAttempts`, which
-            // bounds the number of these tasks in a long outage.
+            // Limit the wait for the permit, and count a timeout as a failed release. After each
+            // failed release, the task exits if its attempt was evicted from `AbandonedAttempts`, a
+            // list of limited size. This bounds the number of background tasks in a long outage.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

@@ -1,8 +1,9 @@
 //! Limits the number of background releases that are in flight on one runtime.
 //!
 //! An application can drop many thousands of guards in one statement. Their releases queue here,
-//! and their timeouts start only when they are sent. The limit is higher than that of the client's
-//! window, because each release frees a lock that another process may be waiting for.
+//! and the timeout of a release starts only when it is sent. The limit is higher than the store
+//! client's flow-control limit for other requests, because each release frees a lock that another
+//! process may be waiting for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,14 +20,14 @@ use crate::runtime::timer;
 /// guards together would time out most releases before the store reached them.
 const MAX_IN_FLIGHT: usize = 512;
 
-/// How many times within its timeout a pending release checks whether it should return its permit
-/// early.
+/// How many times within its timeout a release that is in flight checks whether it seems to be
+/// stuck. A stuck release stops counting towards the concurrency limit.
 const CHECKS: u32 = 16;
 
-/// The background releases of one runtime.
+/// Limits how many background releases of one runtime are in flight concurrently.
 ///
-/// A pending release returns its permit early if the store responds to no release at all, or
-/// responds to later releases first. So an unresponsive part of the store, such as one cluster
+/// A release in flight stops counting towards the limit if the store responds to no release at all,
+/// or responds to later releases first. So an unresponsive part of the store, such as one cluster
 /// node, delays the releases for the other parts only briefly.
 pub(crate) struct ReleaseLimiter {
     spawner: Arc<Spawner>,
@@ -73,8 +74,8 @@ impl ReleaseLimiter {
 }
 
 impl ReleasePermit<'_> {
-    /// Runs `release`, whose timeout is `limit`. Returns the permit early if the release seems to
-    /// be stuck.
+    /// Runs `release`, whose timeout is `limit`. If the release seems to be stuck, gives the permit
+    /// back before the release finishes, so that another release can start.
     pub(crate) async fn run<T>(
         self,
         limit: Duration,
@@ -92,9 +93,9 @@ impl ReleasePermit<'_> {
                 break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
-            // Either no newer release has got a response since the last check, or a release that
-            // started later has overtaken this release. Either way, this release is not just
-            // waiting in line at the store.
+            // Give the permit back if this release seems stuck: either no newer release has got a
+            // response since the last check, or a release that started later has overtaken this
+            // release. In both cases, this release is not just waiting in line at the store.
             if now == before || now > number {
                 drop(self.permit);
                 break release.await;

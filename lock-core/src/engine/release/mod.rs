@@ -1,7 +1,8 @@
 //! Releases that no caller waits for.
 //!
-//! A destructor cannot await a release, and a caller whose attempt failed has already returned.
-//! Their entries would block the lock until they expire, so background tasks remove them.
+//! A destructor cannot await a release, and a caller whose attempt failed has already returned. In
+//! both cases, an entry may remain that would block the lock until it expires. So a background task
+//! removes that entry.
 //!
 //! | File | Contents |
 //! |---|---|
