@@ -1,8 +1,9 @@
 //! A lease that has ended for its holder, but whose entry is needed for one more request.
 //!
 //! A job must record its success while it still holds the lock, or the next holder would run the
-//! job again. So the lease ends for its holder immediately, but the entry stays. A shutdown does
-//! not release that entry, and waits until the job has released it.
+//! job again. So when the job finishes, its guard becomes invalid immediately, but the entry stays
+//! in the store until the success is recorded. A shutdown does not release that entry, and waits
+//! until the job has released it.
 
 use std::sync::Arc;
 
@@ -17,9 +18,9 @@ use crate::runtime::timer;
 use crate::types::error::LossReason;
 use crate::types::released::Released;
 
-/// An entry whose lease has left its schedule. A shutdown does not release the entry, but waits
-/// until this value is dropped. Unless [`release`](Self::release) is called, the entry expires with
-/// its ttl.
+/// An entry that stays in the store after its lease has ended, and is no longer renewed
+/// automatically. A shutdown does not release the entry, but waits until this value is dropped.
+/// Unless [`release`](Self::release) is called, the entry expires with its ttl.
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
@@ -28,8 +29,9 @@ pub(crate) struct ClosedLease {
     validity: Validity,
     /// Renewals never extend the entry beyond this time.
     limit: Deadline,
-    /// The latest expiry of the entry when the lease was closed. Unlike `validity`, it includes a
-    /// renewal that started after `validity` was copied, but before the lease was closed.
+    /// The latest time at which the entry could expire, as known when the lease was closed. The
+    /// `validity` field was copied just before the lease was closed, so it may miss a renewal that
+    /// started in between. This time accounts for such a renewal.
     latest_expiry: Deadline,
 }
 
@@ -37,7 +39,8 @@ impl Lease {
     /// Ends the lease for its holder. Fails if it has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
-        // Copy the validity first, because closing lowers the deadline.
+        // Copy the lease's deadline and expiry before calling `close`, because `close` moves the
+        // deadline earlier.
         let mut validity = self.state().validity.handed_off();
         validity.lower_deadline(deadline);
         let ReleasePlan::Send {

@@ -1,21 +1,22 @@
 //! The hand-off: passes a lease to the next waiter of this process, without a round trip. The entry
 //! stays in the store, and a new guard relies on it.
 //!
-//! Each guard has its own [`Lease`]. The new one has the key, owner and deadline of the old one,
-//! and the next fencing token.
+//! Each guard has its own [`Lease`]. After a hand-off, the new guard's lease has the same key,
+//! owner and deadline as the previous guard's lease, and the next fencing token.
 //!
-//! 1. The releasing guard offers the lease to the next waiter. Its own lease ends under the same
-//!    lock of the state, so that two guards are never valid at the same time.
+//! 1. The releasing guard offers the lease to the next waiter. It holds the lease's mutex until
+//!    it has invalidated itself, so that two guards are never valid at the same time.
 //! 2. Until the waiter runs, the entry is [`Offered`](EntryState::Offered): no guard relies on it,
 //!    and it is not renewed.
-//! 3. Three events can end the offer. Each locks the lease's state, so only the first one takes
+//! 3. Three events can end the offer. Each locks the lease's mutex, so only the first one takes
 //!    effect:
 //!    - The waiter [accepts](Lease::accept) the lease.
 //!    - The waiter leaves, or does not run in time. The lease is then
 //!      [offered again](Lease::offer_again) or released.
 //!    - A [shutdown](Lease::shut_down) releases the lease.
 //!
-//! Without a waiter, the lease may wait for one: see `linger.rs`.
+//! If no task is waiting when the guard is released, the lease may keep its entry briefly, in case
+//! a waiter arrives: see `linger.rs`.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -33,14 +34,16 @@ use crate::types::fencing::{FencingRange, FencingToken};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// Counts the hand-offs since the store granted the lock, for the limits of `LocalHandoff`.
+/// Counts the hand-offs since the store granted the lock. `LocalHandoff` limits both their number
+/// and the time for which they may continue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HandoffChain {
     /// When the store granted the lock.
     since: Moment,
     handoffs: u16,
-    /// The shortest linger time of all holders since the grant. It is in microseconds, to keep a
-    /// lease small.
+    /// How long a released lease may keep its entry while it waits for a local waiter. This is the
+    /// shortest such time that any holder since the grant has allowed. It is in microseconds, to
+    /// keep a lease small.
     linger: u32,
 }
 
@@ -61,7 +64,8 @@ impl HandoffChain {
         }
     }
 
-    /// How long a lease that is released `now` may linger; `None` if it must not.
+    /// How long a lease that is released `now` may keep its entry while it waits for a local
+    /// waiter. Returns `None` if the entry must be released immediately.
     pub(super) fn linger(&self, options: &ResolvedOptions, now: Moment) -> Option<Duration> {
         if self.linger == 0 {
             return None;
@@ -114,12 +118,14 @@ impl Holding for Lease {
 }
 
 impl Lease {
-    /// Hands the lease off to the next waiter. Returns `true` if the lease is now on offer or
-    /// lingering, as a result of this call or an earlier one. Otherwise the caller must release it.
+    /// Hands the lease off to the next waiter. Returns `true` if the lease is now offered to a
+    /// waiter, or is kept briefly in case a waiter arrives, as a result of this call or an earlier
+    /// one. If this method returns `false`, the caller must release the lease.
     ///
-    /// A hand-off needs a valid lease that has no request in flight or with an unknown outcome.
-    /// Such a request could change the entry without the new lease knowing. Also, the entry must
-    /// not last longer than the waiter's ttl.
+    /// A lease can be handed off only if it is valid, none of its requests is in flight, and none
+    /// has an unknown outcome. Such a request could change the entry's expiry, and the next holder
+    /// would not know. Also, the entry's remaining time must not exceed the ttl that the waiter
+    /// asked for.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
         if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
@@ -128,8 +134,9 @@ impl Lease {
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }
 
-    /// Disables the hand-off, because a database transaction may check this lock. The next waiter
-    /// must acquire the lock from the store, which can block it until that transaction ends.
+    /// Disables the hand-off, because a database transaction may verify that this lock is held, and
+    /// rely on that until it ends. Without a hand-off, the next waiter must acquire the lock from
+    /// the store, which can block that waiter until the transaction ends.
     pub(crate) fn forbid_handoff(&self) {
         self.state().is_checked = true;
     }
@@ -139,9 +146,10 @@ impl Lease {
         let after = {
             let mut state = self.state();
             if matches!(state.entry, EntryState::Offered | EntryState::Lingering) {
-                // An earlier call of `release` has already offered the lease. The future of that
-                // call was dropped, and now the guard is being dropped too. The waiter may still
-                // accept the lease.
+                // An earlier call of `release` has already made the lease available for a hand-off.
+                // The future of that call was dropped, and now the guard is being dropped too.
+                // Report success, so that the caller does not release an entry that a waiter may
+                // still accept.
                 return true;
             }
             self.check_deadline(&mut state, now);
@@ -166,10 +174,11 @@ impl Lease {
         true
     }
 
-    /// Offers the lease to the next waiter, if there is one that may get it.
+    /// Offers the lease to the next waiter, if that waiter's options match the lease and the
+    /// hand-off limits allow it.
     ///
-    /// The caller must hold the lease's mutex. Accepting needs the same mutex, so a waiter that
-    /// sees the offer immediately cannot accept it before the caller has invalidated the old guard.
+    /// The caller must hold the lease's mutex. A waiter needs the same mutex to accept the offer,
+    /// so the waiter cannot get its guard before the caller has invalidated the previous guard.
     fn offer(self: &Arc<Self>, state: &mut State, now: Moment) -> Option<AfterUnlock<Self>> {
         let accepts = |requirements: &HandoffRequirements| {
             requirements.match_lease(&self.options, &self.owner)
@@ -197,8 +206,9 @@ impl Lease {
             && requirements.handoff.allows(handoffs, elapsed)
     }
 
-    /// The fencing tokens for the next guard and those after it. The outer `None` means that the
-    /// tokens are used up, and the inner `None` means that the store has no tokens.
+    /// Returns the fencing tokens that are left for the next guard and the guards after it. Returns
+    /// `None` if the range of tokens that the store granted is used up, and `Some(None)` if the
+    /// store does not issue fencing tokens.
     fn next_fencing(&self) -> Option<Option<FencingRange>> {
         let Some(range) = self.fencing else {
             return Some(None);
@@ -220,19 +230,21 @@ impl Lease {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
-        // A waiter has taken the offer, but has not accepted the lease yet. Until it does, the
-        // lease stays in the schedule, where a shutdown finds it.
+        // The offer cannot be withdrawn, because a waiter has taken it from the wait queue. If that
+        // waiter has not accepted the lease yet, schedule another check. That keeps the lease in
+        // the timer queue, where a shutdown looks for the leases to release.
         let mut state = self.state();
         if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
         }
     }
 
-    /// Accepts the offer, and returns the lease for a new guard with `options` and `linger`, whose
-    /// hold starts `now`. Returns `None` if the offer has ended, or the deadline has been reached.
+    /// Accepts an offered hand-off, and returns the lease for the new guard. That lease uses the
+    /// waiter's `options` and `linger` time, and counts as held from `now`. Returns `None` if the
+    /// lease is no longer offered, or has reached its deadline.
     ///
-    /// The new lease is not scheduled yet. The caller must pass the returned `InFlightCall` to
-    /// [`activate`](Self::activate).
+    /// The new lease is not renewed yet. The caller must start its renewals by passing the returned
+    /// `InFlightCall` to [`activate`](Self::activate).
     pub(crate) fn accept(
         &self,
         schedule: &Arc<Schedule>,
@@ -272,9 +284,10 @@ impl Lease {
     /// Whether a lease that was handed off has enough time left to go to the next holder without a
     /// renewal.
     ///
-    /// Usually two thirds of the ttl are enough, which is what a guard has left just before a
-    /// regular renewal. If the next holder does not renew, or leaves the lock to expire, that
-    /// holder needs the full validity of a new grant.
+    /// A guard that is renewed automatically usually has two thirds of the ttl left just before a
+    /// renewal, so that much is enough for the next holder. But if the next holder has disabled
+    /// renewals, or lets the entry expire instead of releasing it, that holder needs as much time
+    /// as a new grant would give it.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();
@@ -288,11 +301,11 @@ impl Lease {
         self.validity_left(now) >= usual.max(options.min_validity())
     }
 
-    /// Renews a lease that was accepted with less than the usual validity. After an error, or if
-    /// the future is dropped, the caller must release the lease.
+    /// Renews a lease that was handed off with too little time left for its new holder. If this
+    /// method fails, or its future is dropped, the caller must release the lease.
     ///
-    /// Automatic renewals are suspended meanwhile. Otherwise a caller that is never polled again
-    /// would keep the lock forever, without ever getting a guard.
+    /// Automatic renewals are suspended until this method has finished. If they continued, a future
+    /// that is never polled again would keep the lock forever, without ever returning a guard.
     pub(crate) async fn renew_after_handoff(self: &Arc<Self>) -> Result<(), LockError> {
         self.state().awaits_holder = true;
         self.renew_fully().await?;
@@ -302,7 +315,8 @@ impl Lease {
         Ok(())
     }
 
-    /// The time left until the deadline. The holder's own limits may end the lease earlier.
+    /// The time left until the deadline. This ignores the limit of `RenewalPolicy::hold_at_most`,
+    /// which may end the lease earlier.
     pub(crate) fn validity_left(&self, now: &Moment) -> Duration {
         self.deadline().left(now)
     }
@@ -320,8 +334,9 @@ impl Lease {
         self.offer_or_release(state);
     }
 
-    /// Offers a lease whose guard has ended to the next waiter, or releases it. The caller must
-    /// have a call in flight, so that a shutdown waits while the lease is out of its schedule.
+    /// Offers a lease whose guard has ended to the next waiter, or releases it. This removes the
+    /// lease from the timer queue, where a shutdown looks for leases. So the caller must hold an
+    /// `InFlightCall`, which makes a shutdown wait.
     pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let now = Moment::now();
         if let Some(slot) = state.schedule_slot.take() {
@@ -336,8 +351,8 @@ impl Lease {
             return after.run();
         }
         drop(state);
-        // Prefer the current runtime: it is running, while the previous holder's runtime may be
-        // blocked or gone.
+        // Send the release from the current runtime if there is one. That runtime is known to be
+        // running, while the previous holder's runtime may be blocked or shut down.
         let here = self.context.schedule(&self.key).ok();
         let schedule = here.as_ref().unwrap_or(&self.schedule);
         self.release_on(schedule, LossReason::Released);

@@ -1,9 +1,9 @@
 //! Keeps the entry in the store after the holder has finished, for work that runs once per period.
 //!
-//! The lock must stay busy until the period ends, although no process renews it. That takes one
-//! update, which sets the expiry of the entry. If the update is lost, the work may run again too
-//! early. So the update survives a dropped future and the shutdown of the runtime, and is retried
-//! until the lease's last deadline.
+//! The lock must stay busy until the period ends, although no process renews it. So one request
+//! sets the entry to expire at the end of the period. If that request is lost, the work may run
+//! again too early. The request therefore survives a dropped future and the shutdown of the
+//! runtime, and is retried until the deadline that the lease had when it ended.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,22 +20,25 @@ use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 
-/// The state of the `keep_for` future. The lease is renewed until the first poll. If the future is
-/// dropped without being polled, its work is done in the background.
+/// The state of the future that `keep_for` returns. Automatic renewals continue until the future is
+/// first polled. If the future is dropped without being polled, a background task sets the entry's
+/// expiry instead.
 struct KeepCall {
     lease: Arc<Lease>,
     period: Duration,
     has_begun: bool,
 }
 
-/// The job that makes the entry of a closed lease expire at the end of the period.
+/// The background work of `keep_for`: after the lease has ended, it makes the entry expire at the
+/// end of the period for which the lock must stay busy.
 struct KeepEntry {
-    /// Blocks the next local waiter until the store has responded to the update.
+    /// Keeps the next waiter of this process from sending an attempt until the store has responded
+    /// to the request that sets the entry's expiry.
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// The end of the period.
+    /// When the period given to `keep_for` ends, and the entry should expire.
     end: Deadline,
-    /// The lease's last deadline. Failed requests are retried until then.
+    /// The deadline that the lease had when it ended. Failed requests are retried until this time.
     last_try: Deadline,
 }
 
@@ -54,8 +57,8 @@ impl Lease {
         call.run()
     }
 
-    /// Closes the lease, and returns the job that keeps its entry for the rest of `period`. If the
-    /// period is over, returns `None` and leaves the lease open.
+    /// Ends the lease, and returns the background work that makes its entry expire `period` after
+    /// the grant. If that time has already passed, returns `None` and does not end the lease.
     fn close_for(self: &Arc<Self>, period: Duration) -> Result<Option<KeepEntry>, LockError> {
         let time_left = self.check_held()?;
         let now = Moment::now();
@@ -87,13 +90,16 @@ impl Lease {
         // extend the entry. If that wait times out, continue anyway.
         let timeout = self.renewal_timeout();
         let _permit = self.begin_update(self.options.renewal_class(timeout)).await;
-        // A late copy of an earlier shortening may still make the entry expire too soon.
+        // An earlier request that shortens the entry may still reach the store, and make the entry
+        // expire before `end`. In that case, report an unknown outcome even if this update
+        // succeeds.
         let is_capped = self.state().validity.is_capped();
         let update = Update {
             end,
             how: Renew::Exactly,
             timeout,
-            // The wait for the permit may have used up the time.
+            // Allow at least one operation timeout, because `last_try` may have passed while this
+            // task waited for the renewal in flight.
             give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
             for_holder: false,
             is_merged: false,
@@ -118,8 +124,9 @@ impl KeepCall {
         loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
     }
 
-    /// Closes the lease. Returns `None` if the period is over, and the caller must then release the
-    /// lease. After an error, the entry expires with its ttl.
+    /// Ends the lease, and returns the work that sets its entry's expiry. If the period given to
+    /// `keep_for` is already over, returns `None`, and the caller must release the lease. After an
+    /// error, the entry expires with its ttl.
     fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
         let entry = self.lease.close_for(self.period);
         self.has_begun = true;

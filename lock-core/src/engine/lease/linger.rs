@@ -2,20 +2,23 @@
 //! that locks in a loop asks again right after its release, and can then get a hand-off. See
 //! `LocalHandoff::with_linger`.
 //!
-//! The guard becomes invalid as in a hand-off, but the offer is made later. Meanwhile the lease is
-//! not renewed, but keeps the head position of its wait queue and a slot in its schedule. So the
-//! next local caller becomes a waiter, and a shutdown finds the lease.
+//! The released guard becomes invalid immediately, but its lease stays available for a hand-off.
+//! During that time, the lease is not renewed. It still blocks the lock's wait queue, so the next
+//! local caller becomes a waiter instead of contacting the store. It also stays in the timer queue,
+//! where a shutdown looks for the leases to release.
 //!
-//! Each of these events [ends the linger](Lease::end_linger):
+//! A lingering lease is [offered to a waiter or released](Lease::end_linger) as soon as one of
+//! these events happens:
 //!
 //! - The first waiter arrives.
-//! - The schedule finds the lease due.
-//! - The holder's runtime shuts down, or the blocking `Locks` is dropped. The process may be about
-//!   to exit.
+//! - The time for which the lease may linger is over.
+//! - The holder's runtime shuts down, or the blocking `Locks` is dropped. In both cases the process
+//!   may be about to exit, and should not leave the entry behind.
 //!
-//! A waiter cannot be missed. The lease checks its queue and starts to linger under one lock of its
-//! state, and the first waiter locks that state after it has entered the queue. So either the lease
-//! sees the waiter, or the waiter sees that the lease lingers.
+//! A lease cannot miss a waiter that arrives just as the lease is released. The lease holds its
+//! mutex while it checks the wait queue and marks itself as lingering. The first waiter locks the
+//! same mutex after it has entered the queue. So either the lease sees the waiter, or the waiter
+//! sees the lingering lease.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,8 +29,9 @@ use crate::runtime::clock::Moment;
 use crate::types::error::LossReason;
 
 impl Lease {
-    /// Ends the lease for its guard and lets it linger, if its limits allow that and no task waits.
-    /// Returns whether it lingers. The caller must have checked that the lease can be handed off.
+    /// Invalidates the guard, but keeps the entry briefly in case a local task asks for the lock.
+    /// This happens only if no task is waiting yet, and the `LocalHandoff` limits allow it. Returns
+    /// whether the entry is kept. The caller must have checked that the lease can be handed off.
     pub(super) fn try_linger<'a>(
         self: &'a Arc<Self>,
         mut state: StateGuard<'a>,
@@ -51,14 +55,15 @@ impl Lease {
         true
     }
 
-    /// If the lease lingers, offers it to the first waiter or releases it.
+    /// If the lease was released but has kept its entry for a possible hand-off, offers the lease
+    /// to the first waiter, or releases the entry.
     pub(crate) fn end_linger(self: &Arc<Self>) {
         let mut state = self.state();
         if state.entry != EntryState::Lingering {
             return;
         }
-        // Leave the lingering state under the mutex, so that only one caller continues. The old
-        // guard stays invalid.
+        // Change the state while holding the mutex, so that only one of several concurrent callers
+        // offers or releases the lease. `Open` does not make the previous guard valid again.
         state.entry = EntryState::Open;
         self.reschedule(&self.context.store.call(), || self.offer_or_release(state));
     }

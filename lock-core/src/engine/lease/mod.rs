@@ -4,8 +4,9 @@
 //! comparing its deadline with the clock, without I/O. So the result is correct even if no
 //! background task has run, for example after the process was suspended.
 //!
-//! Read `validity` first: it explains why that deadline is safe. The other files decide when to
-//! send requests. A bug in their timing can lose a lock, but only `validity` can move a deadline.
+//! Read the `validity` module first: it explains why a holder can safely rely on its deadline. The
+//! other modules only decide when to send requests. A timing bug in them can make a holder lose its
+//! lock, but cannot make a deadline unsafe, because only `validity` moves deadlines.
 //!
 //! A lease ends once, for one reason, and never becomes valid again. A caller that sees that the
 //! deadline has passed also ends the lease, before it unlocks the state. So a late response cannot
@@ -65,7 +66,8 @@ use handoff::HandoffChain;
 use state::{State, StateGuard};
 use validity::{Sent, Validity};
 
-// The generic types of the lower modules, instantiated for `Lease`.
+// The `context`, `schedule` and `queue` modules are generic over the lease type, so that they do
+// not depend on this module. These aliases instantiate their types for `Lease`.
 pub(crate) type Context = context::Context<Lease>;
 pub(crate) type Schedule = schedule::Schedule<Lease>;
 pub(crate) type Entered = queue::Entered<Lease>;
@@ -89,17 +91,18 @@ pub(crate) struct Lease {
     state: Mutex<State>,
     options: ResolvedOptions,
     context: Arc<Context>,
-    /// The schedule of the runtime on which the lock was acquired.
+    /// The timer queue that triggers this lease's renewals. It belongs to the runtime on which the
+    /// lock was acquired.
     schedule: Arc<Schedule>,
     key: LockKey,
     owner: Owner,
-    /// The fencing tokens of the grant. The first one belongs to this lease's guard, and each
-    /// hand-off uses the next token.
+    /// The range of fencing tokens that is left from the store's grant. This lease's guard uses the
+    /// first token, and each hand-off uses the next token.
     fencing: Option<FencingRange>,
     chain: HandoffChain,
-    /// Notified when the lease ends, when its deadline moves earlier, and when the update permit
-    /// may be available for a task that waits for it. The `Notify` is allocated when the first task
-    /// waits.
+    /// Notified when the lease ends or its deadline moves earlier. It also wakes the tasks that
+    /// wait for an earlier request of this lease to finish before they send their own. The `Notify`
+    /// is allocated when the first task waits.
     changed: OnceLock<Arc<Notify>>,
 }
 
@@ -109,8 +112,8 @@ impl AsRef<InFlight> for Arc<Lease> {
     }
 }
 
-/// A lease that the caller has not received yet. Dropping it releases the lock, whatever the guard
-/// policy is.
+/// A newly acquired lease that has not been returned to the caller yet. Dropping this value
+/// releases the lock, even if the `GuardPolicy` says to let the entry expire.
 pub(crate) struct NewLease {
     lease: Arc<Lease>,
     is_received: bool,
@@ -124,7 +127,8 @@ impl NewLease {
         }
     }
 
-    /// Returns the lease. From now on, the caller is responsible for its end.
+    /// Returns the lease, and disables the release on drop. From now on, the caller is responsible
+    /// for ending the lease.
     pub(crate) fn receive(mut self) -> Arc<Lease> {
         self.is_received = true;
         Arc::clone(&self.lease)
@@ -140,9 +144,9 @@ impl Drop for NewLease {
 }
 
 impl Lease {
-    /// Creates a lease whose attempt was sent at `sent` and granted at `now`. After its release, it
-    /// may linger for at most `linger`. The lease is not renewed until it is
-    /// [activated](Self::activate).
+    /// Creates a lease whose attempt was sent at `sent` and granted at `now`. After its release,
+    /// the lease may keep its entry for at most `linger`, in case a local waiter arrives. The lease
+    /// is not renewed until it is [activated](Self::activate).
     #[allow(clippy::too_many_arguments, reason = "the parts of a grant")]
     pub(crate) fn new(
         context: Arc<Context>,
@@ -193,7 +197,7 @@ impl Lease {
         self.schedule.spawner()
     }
 
-    /// The timeout of a renewal for the whole ttl.
+    /// The timeout of a request that renews the entry for the lock's configured ttl.
     fn renewal_timeout(&self) -> Duration {
         self.options.renewal_timeout(self.options.ttl())
     }
@@ -203,15 +207,16 @@ impl Lease {
         StateGuard::new(state, &self.changed)
     }
 
-    /// Takes the head position of the wait queue out of the lease. Dropping the result lets the
-    /// next waiter send attempts.
+    /// Takes the lease's `HeadPosition`, which keeps the waiters of this process from sending
+    /// attempts while the lock is held. Dropping the result makes the next waiter the queue head.
     fn take_head_position(&self, state: &mut State) -> Option<HeadPosition> {
         let generation = std::mem::take(&mut state.queue_generation);
         HeadPosition::restore(&self.context.queues, &self.key, generation)
     }
 
-    /// Runs `change`, which puts this lease into its schedule, and releases the lease if a shutdown
-    /// has begun. The caller must not hold the lease's mutex.
+    /// Runs `change`, which puts this lease into the timer queue. Afterwards, releases the lease if
+    /// a shutdown has begun, because the shutdown may have missed the lease. The caller must not
+    /// hold the lease's mutex.
     fn reschedule<T>(
         self: &Arc<Self>,
         call: &InFlightCall<impl AsRef<InFlight>>,
@@ -220,7 +225,7 @@ impl Lease {
         call.reschedule(change, || self.shut_down())
     }
 
-    // Validity
+    // Checking whether the lease is still valid
 
     /// How long the holder may rely on the lease; zero if it has ended. This needs no I/O, and is
     /// correct even if no background task has run since the grant.
@@ -267,8 +272,8 @@ impl Lease {
     /// Resolves when the lease may have ended, or its deadline may have moved earlier. The future
     /// sees every change after this call, even one before its first poll.
     pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        // Register before reading the deadline. Otherwise a change between the two steps would be
-        // missed.
+        // Register for the notification before reading the deadline, so that a change of the
+        // deadline between these two steps is not missed.
         let changed = Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned();
         let now = Moment::now();
         let left = self.check().unwrap_or_default();
@@ -283,9 +288,9 @@ impl Lease {
     /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
     pub(crate) fn checkpoint(self: &Arc<Self>) {
         let mut state = self.state();
-        // Read the clock while holding the mutex. With an older timestamp, this call could consider
-        // the holder active after the schedule has found it stuck. Neither would then schedule
-        // another renewal.
+        // Read the clock while holding the mutex. With a timestamp from before the mutex was
+        // locked, this call could conclude that renewals are still running, although the timer task
+        // has just stopped them for lack of progress. Nothing would then restart the renewals.
         let now = Moment::now();
         if state.is_stuck(&self.options, now) {
             // Renewals have stopped for lack of progress. Renew immediately, because the next
@@ -298,10 +303,10 @@ impl Lease {
         }
     }
 
-    // The end
+    // Ending the lease
 
-    /// Ends the lease for its holder, and removes it from the schedule. A lease that has already
-    /// ended keeps its first reason.
+    /// Ends the lease for its holder, and cancels its timer. If the lease has already ended, the
+    /// original `LossReason` is kept.
     fn end<'a>(&'a self, state: &mut StateGuard<'a>, reason: LossReason) {
         if state.ended.is_none() {
             state.end(self, reason);
@@ -330,11 +335,12 @@ impl Lease {
         RenewRequest::new(&self.key, &self.owner, sent.ttl(), sent.how())
     }
 
-    /// Applies the outcome of a renewal or an update, which may extend the deadline or end the
-    /// lease. Returns the locked state.
+    /// Applies the outcome of a request to renew, extend or shorten the entry. The outcome may
+    /// extend the deadline or end the lease. Returns the locked state.
     ///
-    /// `now` may be slightly in the past. That cannot revive a lease, because any caller that has
-    /// seen the deadline pass since then has also ended the lease.
+    /// `now` may be slightly in the past, so the lease may seem valid although its deadline has
+    /// just passed. That cannot revive a lease that was reported as lost, because every caller that
+    /// sees an expired deadline also ends the lease permanently.
     fn apply<'a>(
         &'a self,
         sent: Sent,

@@ -1,8 +1,10 @@
-//! Serializes the requests of a lease: an update or a hand-over waits for the request in flight.
+//! Allows only one request at a time for each lease: a change of the entry's expiry, or a
+//! hand-over, waits until the request in flight has finished.
 //!
-//! A renewal that is due has priority over the next update, because its timeout is much longer than
-//! the operation timeout of an update. On a slow store, a renewal may be the only request that can
-//! succeed, and a holder that calls `renew_for` in a loop must not starve it.
+//! An automatic renewal that is due goes before a waiting call of `extend` or `renew_for`. A
+//! renewal has a much longer timeout than those calls, so on a slow store it may be the only
+//! request that can succeed. A holder that calls `renew_for` in a loop must therefore not starve
+//! the renewals.
 
 use std::pin::pin;
 use std::sync::Arc;

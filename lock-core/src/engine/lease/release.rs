@@ -1,9 +1,10 @@
 //! The end of a lease: released by its holder or a shutdown, left to expire, or moved to another
 //! process. Retries of a release run in `engine/release/cleanup.rs`.
 //!
-//! Each of these closes the lease first, and only then sends a request. So the guard is invalid
-//! before the store can grant the lock to another process. Only the first caller that closes a
-//! lease is responsible for its entry, so a drop, a shutdown and a release can safely race.
+//! Code that gives up a lease first marks it as closed, and only then sends a request to the store.
+//! So the guard is invalid before the store can grant the lock to another process. Only the first
+//! caller that closes a lease is responsible for its entry, so a drop, a shutdown and a release can
+//! safely race.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,14 +26,16 @@ use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
-    /// The caller must release the entry, which may last until `latest_expiry`. It must drop
-    /// `successor` after the store has responded.
+    /// The caller must release the entry, which may last until `latest_expiry`. `successor` blocks
+    /// this process's next attempt for the lock, so the caller must drop it once the store has
+    /// responded.
     Send {
         /// When the lease was closed.
         now: Moment,
         latest_expiry: Deadline,
         successor: Successor,
-        /// Makes a shutdown wait, because the lease has left its schedule.
+        /// Makes a shutdown wait for the release. The shutdown cannot find the lease itself,
+        /// because the lease is no longer in the timer queue.
         call: InFlightCall<Arc<Lease>>,
     },
     /// The entry is known to be gone.
@@ -41,13 +44,16 @@ pub(super) enum ReleasePlan {
     AlreadyClosed(LossReason),
 }
 
-/// Blocks local attempts for the lock until it is dropped. A release keeps it until the store has
-/// responded, because an earlier attempt would find the lock busy.
+/// Blocks this process's attempts for the lock until this value is dropped. The releasing task
+/// keeps the value until the store has responded to the release, because an attempt that is sent
+/// before then would find the lock busy.
 pub(super) enum Successor {
-    /// The head position of the wait queue, which the next waiter gets.
+    /// Blocks the lock's wait queue. When this value is dropped, the next waiter becomes the queue
+    /// head.
     Queue { _position: HeadPosition },
-    /// The lease had no head position, for example because the lock is shared. Single attempts wait
-    /// for this marker.
+    /// Marks the release as pending, for a lease that does not block a wait queue, such as that of
+    /// a shared lock. Calls that try only once, like `try_acquire`, wait for the pending release
+    /// before they send their attempt.
     Anyone { _pending: PendingRelease },
 }
 
@@ -68,9 +74,9 @@ impl Lease {
                 (state, ended, was_closed)
             });
         if !was_closed {
-            // Waiters take over the head position once the holder's deadline has passed. Lower the
-            // deadline, so that a release that hangs blocks them only until the release should have
-            // timed out.
+            // The waiters of this process stay blocked until the store responds to the release, or
+            // the lease's deadline passes. Move the deadline earlier, so that a release that hangs
+            // blocks them only slightly longer than its timeout.
             let timeout = self.options.op_timeout().saturating_add(OFFER_TIMEOUT);
             state.validity.lower_deadline(now.after(timeout));
         }
@@ -92,9 +98,9 @@ impl Lease {
         }
     }
 
-    /// Ends the lease without a release, so that the lock stays busy until the entry expires. If a
-    /// request without a response may have extended the entry beyond the expected time, a
-    /// background task shortens it again.
+    /// Ends the lease without a release, so that the lock stays busy until the entry expires. A
+    /// renewal or extension whose response is missing may have made the entry last longer than the
+    /// holder expects. In that case, a background task shortens the entry to the expected expiry.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
         let plan = self.close(LossReason::Released);
         let ReleasePlan::Send {
@@ -117,9 +123,10 @@ impl Lease {
     pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
         if self.try_hand_off() {
             // Yield so that the next holder can start, because the caller may keep computing
-            // without another await. tokio's `yield_now` would yield for too long: all waiters
-            // could get their hand-offs, and the lock would be released in the store before this
-            // caller asks for it again.
+            // without another await. Do not use tokio's `yield_now`, which resumes this task only
+            // when no other task is ready. By then, all waiters could have had the lock, and the
+            // last one would have released it in the store. This caller could then not get another
+            // hand-off.
             let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
@@ -152,8 +159,8 @@ impl Lease {
         Shield::new(self.schedule.runtime(), call).await
     }
 
-    /// Sends the release, and waits for one operation timeout, counted from `now`. The caller must
-    /// have read `now` in the current poll.
+    /// Sends the release, and waits for the response for one operation timeout, counted from `now`.
+    /// `now` stands in for the current time, so the caller must not have awaited since reading it.
     pub(super) fn send_release(
         &self,
         now: Moment,
@@ -178,8 +185,8 @@ impl Lease {
     }
 
     /// Releases the entry in the background on the runtime of `schedule`, without a hand-off. If
-    /// the lease was acquired on another runtime, that runtime sends a release too, because either
-    /// one may be about to shut down.
+    /// the lease was acquired on a different runtime, both runtimes send the release, because
+    /// either of them may be about to shut down.
     pub(crate) fn release_on(self: &Arc<Self>, schedule: &Arc<Schedule>, reason: LossReason) {
         if let ReleasePlan::Send {
             latest_expiry,
@@ -196,8 +203,8 @@ impl Lease {
         }
     }
 
-    /// Releases the lease in the background for a shutdown, whether it is held, offered or
-    /// lingering.
+    /// Releases the lease in the background for a shutdown. This applies to a lease that a guard
+    /// holds, and also to a lease that is waiting to be handed off.
     pub(crate) fn shut_down(self: &Arc<Self>) {
         // If the lease's runtime has shut down, send the release from the caller's runtime.
         let is_abandoned = self.schedule.is_abandoned();
@@ -208,9 +215,9 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// The task drops `successor` when its first request ends. The task keeps the lease alive until
-    /// then, because waiters immediately take over the head position of a lease that no longer
-    /// exists.
+    /// `successor` blocks the waiters of this process, and the background task drops it when the
+    /// first release request has finished. The task keeps the lease alive until then too, because
+    /// waiters stop waiting for a lease that no longer exists.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,
@@ -228,9 +235,9 @@ impl Lease {
         )
     }
 
-    /// Ends the lease for a hand-over, and leaves the entry to the process that resumes it. Returns
-    /// the remaining time. While the outcome of a request is unknown, this method fails and changes
-    /// nothing.
+    /// Ends the lease for a hand-over, and leaves the entry in the store for the process that takes
+    /// the lock over. Returns the time left until the deadline. If an earlier request of this lease
+    /// may still change the entry, this method fails and changes nothing.
     pub(crate) async fn detach(self: &Arc<Self>) -> Result<Duration, LockError> {
         let _permit = self.begin_update(self.options.op_timeout()).await?;
         let mut state = self.state();

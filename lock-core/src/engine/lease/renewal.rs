@@ -9,12 +9,14 @@
 //!          behind an update
 //! ```
 //!
-//! A queued lease may wait for seconds. Meanwhile it can be released, or its holder can stop making
-//! progress. So `start_renewal` checks again whether to send the renewal, and only then are its
-//! timestamp and ttl determined.
+//! A renewal that is due may wait for seconds before it is sent. Meanwhile the lease can be
+//! released, or its holder can stop making progress. So `start_renewal` checks again, just before
+//! sending, whether the renewal is still needed. The renewal's send time and ttl are also
+//! determined at that point.
 //!
-//! In all these states, the lease stays in its schedule, and is due no later than its deadline. So
-//! whatever happens to the request, the loss is signalled in time, and a shutdown finds the lease.
+//! Whether its renewal is scheduled, waiting or in flight, a lease always has a timer that fires no
+//! later than its deadline. So whatever happens to the request, the holder is notified of a loss in
+//! time. A shutdown also uses these timers to find the leases that it must release.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,8 +31,8 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
 
-/// The renewal interval is divided into this many parts. A lease waits for a random number of these
-/// parts between two renewals, so that leases that were renewed together drift apart.
+/// The resolution of the renewal jitter. The delay between two renewals is `n / PARTS` of the
+/// renewal interval, for a random `n`, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
 /// Jitter: a renewal comes after 95 to 100 % of the interval.
@@ -45,8 +47,9 @@ pub(super) struct RenewalPlan {
 }
 
 impl Lease {
-    /// Schedules the first renewal of a new lease, and gives the lease the head position of its
-    /// wait queue. `call` is the attempt or the hand-off that produced the lease.
+    /// Schedules the first renewal of a new lease. The lease also takes over from the queue `head`,
+    /// and blocks the lock's other waiters while it is held. `call` makes a shutdown wait for the
+    /// attempt or the hand-off that produced the lease.
     pub(crate) fn activate(
         self: &Arc<Self>,
         call: &InFlightCall,
@@ -68,8 +71,9 @@ impl Lease {
 
     /// Schedules the next renewal after the entry's expiry has changed.
     ///
-    /// The interval counts from when the request was sent, as the deadline does. If it counted from
-    /// a slow response, the renewal could come too late.
+    /// Like the deadline, the renewal interval counts from when the last request was sent. If the
+    /// interval counted from the response, a slow response could delay the next renewal until after
+    /// the deadline.
     pub(super) fn schedule_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
         self.schedule_renewal_after(state, now, Duration::ZERO);
     }
@@ -90,15 +94,17 @@ impl Lease {
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
     /// sent to join a batch.
     ///
-    /// The last confirmed request was sent `age` ago. The jittered interval is at least `min_parts
-    /// / PARTS` of the full one.
+    /// `age` is the time since the request that set the entry's expiry was sent, and is subtracted
+    /// from the delay. For jitter, the renewal interval is multiplied by a random factor between
+    /// `min_parts/PARTS` and 1.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
         let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
         };
         let parts = fastrand::u32(min_parts..=PARTS);
         let due = divide(interval, PARTS).saturating_mul(parts);
-        // A slack of a sixteenth of the interval is enough for renewals to find a batch.
+        // Allow the renewal to be sent up to a sixteenth of the interval early. That is enough for
+        // it to share a batch with the renewals of other leases.
         (due.saturating_sub(age), divide(interval, 16))
     }
 
@@ -127,17 +133,18 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Handles a lease that has become due. The schedule has already removed it from `slot`, and
-    /// `now` may be slightly in the past.
+    /// Decides what to do with a lease whose timer has fired. `slot` identifies that timer, which
+    /// is already removed from the timer queue. `now` may be slightly in the past.
     ///
-    /// If this returns `Some`, the lease is queued, and the caller must pass it to a renewer.
+    /// If this returns `Some`, the lease is marked as waiting for its renewal to be sent, and the
+    /// caller must pass the lease to a `Renewer`.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
         now: Moment,
     ) -> Option<RenewalPlan> {
         let mut state = self.state();
-        // If the lease no longer has this slot, it was rescheduled or has ended in the meantime.
+        // Ignore a stale timer: since the timer fired, the lease may have got a new timer or ended.
         state.schedule_slot.take_if(|current| *current == slot)?;
         if state.entry == EntryState::Offered {
             drop(state);
@@ -153,8 +160,8 @@ impl Lease {
         if state.is_updating {
             state.renewal = NextRenewal::Blocked;
         } else if state.renewal == NextRenewal::Queued {
-            // The previous renewal is still queued after a whole interval. Do not queue a second
-            // one.
+            // The previous renewal has not been sent yet, although a whole renewal interval has
+            // passed. Do not queue a second renewal.
         } else if self.may_renew(&state, now) {
             return Some(self.queue_renewal(&mut state, now));
         } else {
@@ -166,8 +173,8 @@ impl Lease {
 
     fn queue_renewal(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) -> RenewalPlan {
         state.renewal = NextRenewal::Queued;
-        // Schedule the following renewal now, assuming that this one succeeds. That saves a second
-        // update of the schedule after the response.
+        // Set the timer for the following renewal now, assuming that the current renewal succeeds.
+        // The timer then does not have to be set again when the response arrives.
         let (due, slack) = self.renewal_delay(self.options.ttl(), MIN_PARTS, Duration::ZERO);
         self.schedule_at(state, now, due, slack);
         RenewalPlan {
@@ -176,14 +183,15 @@ impl Lease {
         }
     }
 
-    /// The timeout of the next renewal. It is shorter if the entry was shortened.
+    /// The timeout of the next renewal request. The timeout depends on the entry's ttl, so it is
+    /// shorter after the holder has shortened the entry.
     pub(super) fn current_renewal_timeout(&self, state: &StateGuard<'_>) -> Duration {
         let ttl = state.validity.ttl().min(self.options.ttl());
         self.options.renewal_timeout(ttl)
     }
 
-    /// Whether a renewal is allowed and can extend the deadline. If the holder has reported no
-    /// progress for too long, its next checkpoint restarts the renewals.
+    /// Whether an automatic renewal is allowed and could extend the deadline. Renewals stop if the
+    /// holder has reported no progress for too long, and resume when it next calls `checkpoint`.
     fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
         state.ended.is_none()
             && !state.awaits_holder
@@ -192,8 +200,9 @@ impl Lease {
             && !state.is_stuck(&self.options, now)
     }
 
-    /// Records that the renewal of a queued lease is sent `now`, and returns its route and its
-    /// timeout. Returns `None` if nothing must be sent, because the lease has changed meanwhile.
+    /// Records that a renewal that was waiting is sent `now`. Returns the record of the request,
+    /// how to send it, and its timeout. Returns `None` if the lease must no longer be renewed, for
+    /// example because it was released while the renewal waited.
     ///
     /// If this returns `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
     /// [`abandon_renewal`](Self::abandon_renewal).
@@ -212,11 +221,11 @@ impl Lease {
         Some((sent, state.route, self.current_renewal_timeout(&state)))
     }
 
-    /// Applies the outcome of a renewal, and sets the `route` of the next one. `now` may be
-    /// slightly in the past.
+    /// Applies the outcome of a renewal, and records `route` as the way to send the next renewal.
+    /// `now` may be slightly in the past.
     ///
-    /// Returns `true` if the renewal failed so slowly that its retry is already due. The lease is
-    /// then queued again, and the caller must include it in its next call.
+    /// Returns `true` if the renewal failed and took longer than the retry delay, so that the retry
+    /// is already due. The caller must then include this lease in its next backend call.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
         sent: Sent,
@@ -230,12 +239,14 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually `plan_renewal` has already scheduled the next renewal. But if the old
-            // deadline came before that renewal, `plan_renewal` scheduled only a check at the
-            // deadline. The slot of such a check can be recognized because it has no slack.
+            // Usually `plan_renewal` has already set the timer for the next renewal. But if the
+            // previous deadline was earlier than that renewal, it set the timer to the deadline
+            // instead, and the renewal must be scheduled now. A timer for a deadline is
+            // recognizable because it is exact: unlike a renewal's timer, it must not fire early.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
-                // Leave a gap before the next renewal. If each response takes a whole interval,
-                // back-to-back renewals would otherwise starve the updates.
+                // Leave a gap before the next renewal. If each response takes a whole renewal
+                // interval, back-to-back renewals would starve calls such as `extend`, which wait
+                // until no renewal is in flight.
                 let gap = self.min_retry_pause(&state);
                 self.schedule_renewal_after(&mut state, now, gap);
             }
@@ -250,8 +261,8 @@ impl Lease {
         pause.is_zero()
     }
 
-    /// Schedules a retry for a renewal that was in flight when its renewer was dropped. That
-    /// happens if the backend panics, the runtime shuts down, or the locks are shut down.
+    /// Schedules a retry for a renewal that was in flight when the task that sent it was dropped.
+    /// That happens if the backend panics, the runtime shuts down, or the `Locks` is shut down.
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
         telemetry::renewed(&self.key, "unknown");
         let mut state = self.state();
@@ -261,7 +272,8 @@ impl Lease {
         self.unqueue();
     }
 
-    /// Schedules a retry for a queued lease whose renewer was dropped.
+    /// Schedules a retry for a renewal that was due, because the task that should have sent it was
+    /// dropped.
     pub(super) fn unqueue(self: &Arc<Self>) {
         let mut state = self.state();
         let now = Moment::now();
@@ -281,14 +293,15 @@ impl Lease {
         pause.max(self.min_retry_pause(state))
     }
 
-    /// The minimum delay before a retry: 1 % of the entry's ttl, so that a shortened entry is
-    /// retried sooner.
+    /// The minimum delay before a failed renewal is retried: 1 % of the entry's current ttl. After
+    /// the holder has shortened the entry, its renewals can therefore be retried sooner.
     fn min_retry_pause(&self, state: &StateGuard<'_>) -> Duration {
         RETRY_PAUSE.max(divide(state.validity.ttl().min(self.options.ttl()), 100))
     }
 
     fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment, pause: Duration) {
-        // The slack lets renewals that failed in one batch be retried in one batch.
+        // Allow the retry to be sent slightly early, so that renewals that failed in one batch can
+        // be retried in one batch.
         let slack = divide(pause, 4).min(pause.saturating_sub(self.min_retry_pause(state)));
         self.schedule_at(state, now, pause, slack);
     }

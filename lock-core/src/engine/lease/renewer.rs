@@ -1,12 +1,13 @@
 //! The renewer: a task that renews many leases with one call of the backend.
 //!
-//! Usually each batch of due leases gets its own renewer, so that a slow request delays no other
-//! batch. That does not work on a store that commits one call at a time: the calls arrive faster
-//! than the store completes them, queue up, and all time out.
+//! Usually each batch of due renewals is sent by a task of its own, so that a slow request delays
+//! no other batch. Such concurrent calls overload a store that commits only one call at a time: the
+//! calls arrive faster than the store completes them, queue up, and all time out.
 //!
-//! Such a store declares `Capabilities::merged_renewals`, and gets only one renewer for each class
-//! of timeouts. Renewals and updates that become due during a call wait in the schedule's backlog
-//! for the next call. The slower the store, the fewer and larger the calls.
+//! A store that commits one call at a time declares `Capabilities::merged_renewals`. All renewals
+//! with similar timeouts (a *timeout class*) are then sent by a single task, one call after
+//! another. Renewals and other changes of an expiry that become due during a call are collected,
+//! and sent together in the next call. The slower the store, the fewer and larger the calls.
 //!
 //! A slow renewal is not retried before its timeout. A concurrent second request would add load to
 //! a store that may be overloaded, and would keep the backend from detecting an unresponsive
@@ -32,10 +33,12 @@ use crate::runtime::duration::divide;
 use crate::runtime::threads;
 use crate::types::error::LockError;
 
-/// A request for the next call of a renewer.
+/// A request that waits to be sent in the next batch of renewals.
 pub(crate) struct Queued {
     lease: Arc<Lease>,
-    /// `None` for an automatic renewal. Boxed, because most requests are renewals.
+    /// A requested change of the entry's expiry, with the channel for its result, or `None` for an
+    /// automatic renewal. It is boxed to keep `Queued` small, because most requests are automatic
+    /// renewals.
     update: Option<Box<(Update, UpdateReply)>>,
 }
 
@@ -52,8 +55,9 @@ impl Scheduled for Lease {
         self.end_linger();
     }
 
-    /// Renews the leases that are due. Renewals share a call if they have the same timeout or, on a
-    /// store that merges renewals, the same timeout class.
+    /// Renews the leases that are due. Renewals with the same timeout share a backend call. If the
+    /// store declares `merged_renewals`, it is enough that their timeouts round up to the same
+    /// value.
     fn handle_due(due: DueBatch<Self>) {
         let Some(call) = due.call else {
             return;
@@ -83,12 +87,15 @@ impl Scheduled for Lease {
     }
 }
 
-/// Sends calls one after another, until nothing is queued. If it is dropped earlier, its leases are
-/// scheduled for a retry, and its updates fail.
+/// A task that sends batches of renewals, one backend call after another, until no request is
+/// waiting. If the task is dropped before it finishes, its automatic renewals are scheduled for a
+/// retry, and the holders' requests to change an expiry fail.
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// The timeout class whose backlog this renewer drains. `None` if it drains no backlog.
+    /// On a store with `merged_renewals`, this task sends all requests whose timeout rounds up to
+    /// this value, including those that become due while a call is in flight. `None` if the task
+    /// sends only its initial batch and the retries of that batch.
     class: Option<Duration>,
     /// The requests of the next call.
     queued: Vec<Queued>,
@@ -96,9 +103,10 @@ pub(super) struct Renewer {
 }
 
 impl Renewer {
-    /// Queues an update for the next backend call of the renewer that sends this lease's merged
-    /// renewals. The caller must have the lease's update permit, and run on the runtime of the
-    /// schedule's task.
+    /// Queues a change of the entry's expiry, to be sent with the next batch of renewals on a store
+    /// with `merged_renewals`. The caller must hold the lease's `UpdatePermit`. It must also run on
+    /// the same runtime as the timer task, because this call may spawn the task that sends the
+    /// batch.
     pub(super) fn queue_update(
         lease: &Arc<Lease>,
         update: Update,
@@ -111,8 +119,8 @@ impl Renewer {
         response
     }
 
-    /// Starts a renewer for `queued`. With a timeout `class`, the requests wait for the running
-    /// renewer of that class instead, if there is one.
+    /// Spawns a task that sends the `queued` requests. If `class` is given, and a task is already
+    /// sending requests with that rounded timeout, the requests join that task's next call instead.
     fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
@@ -129,15 +137,16 @@ impl Renewer {
             queued,
             in_flight: Vec::new(),
         };
-        // The current runtime is that of the schedule's task, which may be on the renewal thread.
+        // Spawn on the current runtime, which is the runtime of the timer task. That may be the
+        // library's renewal thread rather than the application's runtime.
         Handle::current().spawn(boxed(renewer.run()));
     }
 
     async fn run(mut self) {
         let store = Arc::clone(&self.store);
         while !self.queued.is_empty() {
-            // A shutdown releases the leases, and must not wait for a renewal on an unresponsive
-            // connection.
+            // Cancel the call when a shutdown begins. The shutdown releases the leases anyway, and
+            // must not wait for a renewal on an unresponsive connection.
             if store
                 .unless_closed(boxed(self.send_queued()))
                 .await
@@ -152,8 +161,8 @@ impl Renewer {
         }
     }
 
-    /// Sends one call for the queued requests. Renewals whose retry is already due are queued
-    /// again.
+    /// Sends the queued requests in one backend call. If a renewal fails, and the call took longer
+    /// than the retry delay, the renewal is queued again for the next call.
     async fn send_queued(&mut self) {
         let sent_at = Moment::now();
         let (via_application, timeout) = self.start_queued(sent_at);
@@ -223,16 +232,22 @@ impl Renewer {
     }
 }
 
-/// Whether a renewal that `took` this long seems to have waited for a connection.
+/// Guesses whether a failed renewal, which `took` this long, failed because no connection to the
+/// store was open yet.
 ///
-/// A store may need a separate connection on the renewal thread, and a login takes several round
-/// trips. With high latency, that can take longer than the lease has left, although the
-/// application's runtime has an open connection. So the retry also uses that connection.
+/// The library's renewal thread may need its own connection to the store, and a login takes several
+/// round trips. With high latency, the login can take longer than the lease has left. The
+/// application's runtime already has an open connection, so if this function returns `true`, the
+/// retry is sent from that runtime as well.
 ///
-/// A failure within a sixteenth of the timeout is a rejection. An unknown outcome after half of the
-/// timeout means an unresponsive connection, which the backend replaces. An unknown outcome between
-/// these two times counts as a missing connection, because a quorum reports an unknown outcome if
-/// only some of its members have a connection.
+/// The guess depends on how much of the `timeout` had passed when the renewal failed:
+///
+/// - Less than a sixteenth: the request was rejected, so it did not wait for a connection.
+/// - A sixteenth or more, and the request was not applied: the connection is missing.
+/// - From a sixteenth to a half, with an unknown outcome: the connection counts as missing too,
+///   because a quorum reports an unknown outcome if only some of its stores are connected.
+/// - Half or more, with an unknown outcome: a connection exists but is unresponsive, and the
+///   backend replaces it.
 fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Duration) -> bool {
     match outcome {
         Outcome::Answered(_) => false,

@@ -1,10 +1,9 @@
 //! The state of a lease behind its mutex.
 //!
-//! The holder, the schedule's task, the tasks that send requests and the lock's waiters all access
-//! a lease, from any thread. Each decision is made while holding the mutex, so that it sees a
-//! consistent view of the deadline, whether the lease has ended, and the request in flight. Wakers
-//! and log subscribers are application code, and run only after the mutex is unlocked: see
-//! [`StateGuard`].
+//! The holder, the timer task, the tasks that send requests and the lock's waiters all access a
+//! lease, from any thread. Each of them holds the lease's mutex while it makes a decision, so that
+//! it sees a consistent state. Wakers and log subscribers are application code, so they run only
+//! after the mutex is unlocked: see [`StateGuard`].
 
 use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, MutexGuard, OnceLock};
@@ -21,19 +20,22 @@ use crate::telemetry;
 use crate::types::error::LossReason;
 
 pub(super) struct State {
-    /// When the hold began. The limits of `hold_at_most` and `while_progressing` count from this
-    /// time.
+    /// When this lease's holder got the lock. The limits of `hold_at_most` and `while_progressing`
+    /// count from this time.
     pub(super) granted: Moment,
     pub(super) validity: Validity,
-    /// Whether a renewal, an update or a hand-over is in progress: see `permit.rs`.
+    /// Whether a renewal, another change of the entry's expiry, or a hand-over is in progress. Only
+    /// one of these operations may run at a time: see `permit.rs`.
     pub(super) is_updating: bool,
-    /// Whether a task waits for an update permit.
+    /// Whether a task is waiting for an `UpdatePermit`, and must be woken when the lease may send
+    /// its next request.
     pub(super) update_awaited: bool,
-    /// Whether a database transaction may have checked this lock, and relies on the store to block
-    /// the next holder. A hand-off would bypass the store, so it is not allowed.
+    /// Whether a database transaction may have verified that this lock is held. Such a transaction
+    /// relies on the store to block the next holder until the transaction ends. A hand-off would
+    /// bypass the store, so it is not allowed.
     pub(super) is_checked: bool,
-    /// Whether the lease was handed off, and its new holder is still waiting for the initial
-    /// renewal. Automatic renewals are suspended meanwhile.
+    /// Whether the lease was handed off with too little time left, and is being renewed before the
+    /// new holder gets its guard. Automatic renewals are suspended during that renewal.
     pub(super) awaits_holder: bool,
     pub(super) renewal: NextRenewal,
     pub(super) route: Route,
@@ -42,7 +44,9 @@ pub(super) struct State {
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// The queue generation of the head position that this lease owns, or zero if it owns none.
+    /// Identifies this lease's `HeadPosition`, which blocks the lock's wait queue while the lock is
+    /// held. The queue assigns a new number whenever its head changes. Zero if this lease does not
+    /// block the queue.
     pub(super) queue_generation: u64,
 }
 
@@ -53,20 +57,21 @@ pub(super) enum NextRenewal {
     Scheduled,
     /// The renewal is due, and waits for this lease's request in flight to finish.
     Blocked,
-    /// The renewal is due, and a renewer will send it with its next call.
+    /// The renewal is due, and will be sent with the next batch of renewals.
     Queued,
 }
 
-/// How the next automatic renewal is sent. Some failures make the retry take another route.
+/// How the next automatic renewal is sent. After a panic of the backend or a missing connection,
+/// the retry is sent in a different way than usual.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The renewal is sent in a batch, from the runtime of the schedule's task.
+    /// The renewal is sent in a batch, from the runtime that runs the renewal timers.
     Usual,
-    /// The renewal is sent in a backend call of its own. The backend has panicked, perhaps because
-    /// of another lock in the batch.
+    /// The renewal is sent in a backend call of its own, because the previous call may have
+    /// panicked, and another lock in the same batch may have caused the panic.
     Alone,
-    /// The renewal is sent from the application's runtime as well, because the renewal thread has
-    /// no connection yet.
+    /// The renewal is sent both from the library's renewal thread and from the application's
+    /// runtime, because the renewal thread seems to have no connection to the store yet.
     Application,
 }
 
@@ -85,8 +90,8 @@ pub(super) enum EntryState {
     Closed,
 }
 
-/// The locked state of a lease. It defers wake-ups until the mutex is unlocked, because a waker may
-/// access the lease immediately, or panic.
+/// The mutex guard for a lease's state. It wakes tasks only after the mutex is unlocked, because a
+/// waker may lock the same mutex immediately, or panic.
 pub(super) struct StateGuard<'a> {
     // Fields are dropped in order, so the mutex is unlocked before `notify` wakes tasks.
     state: MutexGuard<'a, State>,
@@ -97,10 +102,11 @@ pub(super) struct StateGuard<'a> {
 struct DeferredNotify<'a> {
     changed: &'a OnceLock<Arc<Notify>>,
     is_due: bool,
-    /// A lease that has ended, with the start of its hold and the reason, for the log.
+    /// Set if the lease ended while the mutex was held: the lease, the time of its grant, and the
+    /// reason why it ended. These are logged after the mutex is unlocked.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// The head position of a lost lease. It is dropped last, so that the holder is notified of the
-    /// loss before the next waiter is woken.
+    /// Blocks the wait queue of a lost lease until it is dropped. This field is dropped last, so
+    /// that the holder is notified of the loss before the next waiter is woken.
     head_position: Option<HeadPosition>,
 }
 
@@ -115,27 +121,28 @@ impl<'a> StateGuard<'a> {
         Self { state, notify }
     }
 
-    /// Wakes the tasks that wait for a change.
+    /// Wakes the tasks that wait for this lease's state to change, once the mutex is unlocked.
     pub(super) fn notify(&mut self) {
         self.notify.is_due = true;
     }
 
-    /// Wakes the tasks that wait for an update permit.
+    /// Wakes the tasks that wait for an `UpdatePermit` to send their request for this lease.
     pub(super) fn notify_updates(&mut self) {
         if std::mem::take(&mut self.update_awaited) {
             self.notify();
         }
     }
 
-    /// Records that no renewal is due, so that updates no longer have to wait for a renewal.
+    /// Records that no automatic renewal is due, and wakes the calls, such as `extend`, that were
+    /// waiting for the renewal to go first.
     pub(super) fn clear_renewal(&mut self) {
         self.renewal = NextRenewal::Scheduled;
         self.notify_updates();
     }
 
-    /// Ends `lease`, to which this state belongs. After a loss, the next waiter gets the head
-    /// position immediately. After a release, the position is kept until the store has responded,
-    /// because an earlier attempt would find the lock busy.
+    /// Ends `lease`, to which this state belongs. If the lock was lost, the next waiter becomes the
+    /// queue head immediately. If it is being released, the wait queue stays blocked until the
+    /// store has responded, because an attempt that is sent before then would find the lock busy.
     pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
         self.ended = Some(reason);
         self.validity.end();
@@ -177,7 +184,7 @@ impl Drop for DeferredNotify<'_> {
 }
 
 impl State {
-    /// The state of a hold that starts at `granted`.
+    /// Creates the state of a lease whose holder got the lock at `granted`.
     pub(super) fn new(validity: Validity, granted: Moment) -> Self {
         Self {
             granted,
@@ -204,7 +211,8 @@ impl State {
         self.validity.remaining(now).min(hold_time)
     }
 
-    /// The time left until the hold reaches the limit of `RenewalPolicy::hold_at_most`.
+    /// The time left until the lock has been held for as long as `RenewalPolicy::hold_at_most`
+    /// allows.
     pub(super) fn hold_time_left(&self, options: &ResolvedOptions, now: Moment) -> Duration {
         match options.hold_limit() {
             Some(limit) => limit.saturating_sub(self.granted.until(&now)),

@@ -1,16 +1,19 @@
 //! Updates: requests, other than automatic renewals, that change the expiry of an entry.
 //!
-//! `extend`, `renew_for` and `keep_for` are updates. So are the renewal after a late hand-off, and
-//! the shortening of an entry that is left to expire. They all use [`Lease::send_update`], which
-//! retries the request until the store responds or the time is up.
+//! `extend`, `renew_for` and `keep_for` each send an update. The library also sends an update to
+//! renew a lease that was handed off with little time left, and to shorten the entry of a guard
+//! that was dropped without a release. All updates go through [`Lease::send_update`], which retries
+//! the request until the store responds or a timeout expires.
 //!
-//! On a store that merges renewals, a holder's update is sent in the same call as the renewals. A
-//! separate call for each update would fill the store's queue, and the renewals of all locks would
-//! time out behind them.
+//! A store that declares `Capabilities::merged_renewals` handles one call at a time. On such a
+//! store, a holder's `extend` or `renew_for` is sent in the same call as the automatic renewals. A
+//! separate call for each request would fill the store's queue, and the renewals of all locks would
+//! time out in that queue.
 //!
-//! An update first waits for its [`UpdatePermit`], because the store may apply two concurrent
-//! requests in either order. The deadline would stay correct, but the entry might not expire when
-//! the holder has asked it to.
+//! A request that changes an entry's expiry first waits for an [`UpdatePermit`], so that its lease
+//! has only one request in flight. The store could apply two concurrent requests in either order.
+//! The lease's deadline would still be safe, but the entry might not expire at the time that the
+//! holder asked for last.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -30,19 +33,20 @@ use crate::runtime::timer;
 use crate::telemetry;
 use crate::types::error::{BackendError, LockError};
 
-/// The expiry that an update sets, and how long it may be retried.
+/// A request to change an entry's expiry: the new expiry, and how long the request may be retried.
 #[derive(Clone, Copy)]
 pub(super) struct Update {
     pub(super) end: Deadline,
     pub(super) how: Renew,
     /// The timeout of one request.
     pub(super) timeout: Duration,
-    /// The update fails if the store has not responded by then.
+    /// When to stop retrying. The update fails if the store has not responded by this time.
     pub(super) give_up: Deadline,
     /// Whether the update stops when the lease ends. `false` for `keep_for` and for a dropped
     /// guard, which change the entry of a lease that has ended already.
     pub(super) for_holder: bool,
-    /// Whether the update is sent with the next call of the merged renewals.
+    /// Whether this request is sent in the next batch of automatic renewals, instead of in a
+    /// backend call of its own.
     pub(super) is_merged: bool,
 }
 
@@ -79,12 +83,12 @@ impl Lease {
         if entry.is_capped() && target > left {
             return Err(self.deadline_capped());
         }
-        // Use `Renew::Exactly` only to shorten the entry, because it caps the deadline: see
-        // `validity`.
+        // Use `Renew::Exactly` only to shorten the entry. While such a request may still reach the
+        // store, no renewal can extend the deadline: see the `validity` module.
         let how = if target < left {
-            // Lower the deadline here, and not only in the task that sends the request. The caller
-            // may drop this future before that task runs, and must not then read a deadline that is
-            // about to be lowered.
+            // Move the deadline earlier now, without waiting for the task that sends the request.
+            // The caller may drop this future before that task runs. The guard would then report
+            // the old deadline, although the entry is about to be shortened.
             let mut state = self.state();
             state.validity.shorten(now, target);
             self.schedule_renewal(&mut state, now);
@@ -97,27 +101,30 @@ impl Lease {
             .await
     }
 
-    /// Renews the entry for the full ttl, before a lease with less than the usual validity goes to
-    /// the caller. Takes at most one operation timeout.
+    /// Renews the entry for the full ttl, so that the caller does not receive a guard with much
+    /// less time left than after a new grant. Takes at most one operation timeout.
     pub(crate) async fn renew_fully(self: &Arc<Self>) -> Result<(), LockError> {
         let called = Moment::now();
         let permit = self.begin_update(self.options.op_timeout()).await?;
         let now = Moment::now();
         if self.has_usual_validity(&now) {
-            // An automatic renewal was in progress, and has restored the validity.
+            // An automatic renewal finished while this call waited, and has left the lease enough
+            // time. No further request is needed.
             return self.check_held().map(drop);
         }
         let end = now.after(self.options.ttl());
         boxed(self.update_for_holder(permit, called, end, Renew::AtLeast)).await
     }
 
-    /// Sends an update, and waits for the result until one operation timeout after `called`. The
-    /// request itself gets a full timeout, even if the caller stops waiting earlier: a shortening
-    /// without a response would cap the deadline, and stop the renewals.
+    /// Changes the entry's expiry, and waits for the result until one operation timeout after
+    /// `called`. The request itself gets a full operation timeout, even if the caller stops waiting
+    /// earlier. Cancelling a request that shortens the entry would leave its outcome unknown, and
+    /// the lease could then no longer be renewed.
     ///
-    /// The update runs in a task, on the renewal thread if that thread renews the lease. Otherwise
-    /// a caller that stops polling, or blocks its runtime, would keep the permit and block all
-    /// renewals of the lease.
+    /// The request is sent by a spawned task, which runs on the library's renewal thread if that
+    /// thread renews the lease. A lease has only one request in flight at a time. So without the
+    /// task, a caller that stops polling, or blocks its runtime, would block all renewals of the
+    /// lease.
     async fn update_for_holder(
         self: &Arc<Self>,
         permit: UpdatePermit,
@@ -128,8 +135,9 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // A merged update may start a renewer, which must run on the same runtime as the schedule's
-        // task.
+        // Send the update with a batch of renewals only if it runs on the same runtime as the timer
+        // task. Queuing the update may spawn the task that sends the batches, and that task must
+        // run on the timer task's runtime.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
@@ -187,7 +195,8 @@ impl Lease {
         }));
     }
 
-    /// Sends `update` until the store responds, an error is permanent, or the time is up.
+    /// Sends `update`, and retries it until the store responds, an error is permanent, or
+    /// `update.give_up` is reached.
     pub(super) async fn send_update(self: &Arc<Self>, update: Update) -> Result<(), LockError> {
         let _call = self.store().call();
         // The delay between retries is a sixteenth of the timeout, so that several retries fit into
@@ -200,10 +209,11 @@ impl Lease {
             };
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
-            // If an earlier request had an unknown outcome, the store may have applied it, so
-            // report `Unknown` instead of the last error. The exception is a `Lost` error before
-            // the requested expiry time. After that time, the entry may be missing only because
-            // the earlier request succeeded and the entry expired as requested.
+            // If an earlier try had an unknown outcome, the store may have applied it, so report
+            // `Unknown` instead of the last error. Report a `Lost` error only if the requested
+            // expiry is still in the future. Once that expiry has passed, a missing entry does not
+            // prove a loss: the earlier try may have succeeded, and the entry then expired as
+            // requested.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -216,7 +226,8 @@ impl Lease {
         }
     }
 
-    /// Sends one request for `update`, alone or in the next call of the renewer.
+    /// Sends one request for `update`, either in a backend call of its own or with the next batch
+    /// of renewals.
     async fn send_update_once(self: &Arc<Self>, update: &Update) -> Result<(), LockError> {
         if update.is_merged {
             let response = Renewer::queue_update(self, *update).await;
@@ -238,7 +249,8 @@ impl Lease {
     ) -> Result<Sent, LockError> {
         let mut state = self.state();
         self.check_deadline(&mut state, now);
-        // The update continues without its caller, so the lease may have been released meanwhile.
+        // Check again that the lease has not ended. The update runs in its own task, so the caller
+        // may have stopped waiting and released the lease.
         if let Some(reason) = state.ended.filter(|_| update.for_holder) {
             return Err(self.lost(reason));
         }
@@ -248,7 +260,8 @@ impl Lease {
         let ttl = if self.store().capabilities.any_ttl {
             update.end.left(&now).max(MIN_TTL)
         } else {
-            // The store accepts only the lock's own ttl, so a retry must not ask for less.
+            // This store can renew an entry only for the lock's configured ttl. So always ask for
+            // that ttl, even on a retry, when less time is left until `update.end`.
             self.options.ttl()
         };
         let sent = state.validity.sending(now, ttl, update.how);
@@ -275,8 +288,9 @@ impl Lease {
             return Err(self.lost(reason));
         }
         outcome.into_result(&self.key)?;
-        // An extension to less than the ttl must not postpone the next automatic renewal, which
-        // gives the entry its whole ttl.
+        // Reschedule the next automatic renewal, unless this request extended the entry to less
+        // than the full ttl. Such a small extension must not postpone the renewal, which restores
+        // the full ttl.
         if update.how == Renew::Exactly || ttl >= self.options.ttl() {
             self.schedule_renewal(&mut state, now);
         }
@@ -286,8 +300,8 @@ impl Lease {
         }
     }
 
-    /// The error for an extension that is rejected because a late copy of a shortening could undo
-    /// it.
+    /// The error for an extension that is rejected because an earlier request to shorten the entry
+    /// may still reach the store, and undo the extension.
     fn deadline_capped(&self) -> LockError {
         if !self.context.store.capabilities.resends {
             return self.unknown_outcome();

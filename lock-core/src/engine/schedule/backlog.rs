@@ -1,7 +1,8 @@
 //! Requests that are due, but must wait until the backend call in flight has finished.
 //!
-//! A list exists exactly as long as a task is draining it. Opening, joining and closing a list are
-//! each atomic under the mutex, so an item is never added to a list whose task has ended.
+//! The waiting requests are kept in lists. Each list exists exactly as long as a task is taking
+//! requests from it and sending them. A list is created, appended to and removed under one mutex,
+//! so a request is never added to a list whose task has ended.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -9,7 +10,8 @@ use std::time::Duration;
 
 use crate::runtime::mutex::lock;
 
-/// One list of waiting items for each timeout class that has a call in flight.
+/// The requests that wait for a backend call to finish. Requests are grouped by their rounded
+/// timeout, called their class, and each class with a call in flight has one list.
 pub(crate) struct Backlog<T>(Mutex<BTreeMap<Duration, Vec<T>>>);
 
 impl<T> Backlog<T> {
@@ -17,9 +19,10 @@ impl<T> Backlog<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// Moves `items` to the list for `class`, and returns `true`. If there is no such list, opens
-    /// an empty one and returns `false`. The caller must then send `items` itself, and drain the
-    /// new list.
+    /// If a task is already sending the requests whose rounded timeout is `class`, moves `items` to
+    /// that task's waiting list and returns `true`. If there is no such task, creates an empty list
+    /// and returns `false`. The caller must then send `items` itself, and also every request that
+    /// is later added to the new list.
     pub(crate) fn join_or_open(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         if let Some(list) = lists.get_mut(&class) {
@@ -30,8 +33,9 @@ impl<T> Backlog<T> {
         false
     }
 
-    /// Moves the waiting items to the end of `items`. If `items` is still empty, closes the list.
-    /// Returns whether the list is still open.
+    /// Moves the requests that wait in the list for `class` to the end of `items`. If `items` is
+    /// still empty, the calling task has nothing left to send, and the list is removed. Returns
+    /// whether the list still exists.
     pub(crate) fn take_or_close(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         items.append(lists.entry(class).or_default());
@@ -41,7 +45,7 @@ impl<T> Backlog<T> {
         !items.is_empty()
     }
 
-    /// Closes the list, and returns its items.
+    /// Removes the waiting list for `class`, and returns the requests that were in it.
     pub(crate) fn close(&self, class: Duration) -> Vec<T> {
         lock(&self.0).remove(&class).unwrap_or_default()
     }

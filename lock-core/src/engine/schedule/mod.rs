@@ -1,9 +1,10 @@
-//! A schedule: a timer queue for the leases of one backend on one runtime of the application. A
-//! single task handles all its items.
+//! `Schedule` is the timer queue for the leases of one backend on one runtime of the application.
+//! A single task, the *timer task*, handles each item of the queue when the item becomes due.
 //!
-//! If the backend works on any runtime, that task runs on the renewal thread
-//! ([`threads`](crate::runtime::threads)), because the application may block its own threads. The
-//! task then keeps running even after the application's runtime has shut down.
+//! If the backend works on any runtime, the timer task runs on the library's own renewal thread
+//! ([`threads`](crate::runtime::threads)), so that renewals continue while the application blocks
+//! its threads. On that thread, the task keeps running even after the application's runtime has
+//! shut down.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -27,31 +28,34 @@ mod task;
 
 use backlog::Backlog;
 
-/// The maximum number of items in one call of a backend that does not merge renewals.
+/// The maximum number of renewals in one backend call. It does not apply to a backend that declares
+/// `Capabilities::merged_renewals`.
 pub(crate) const MAX_BATCH: usize = 200;
 
-/// An item may be handled up to this much early, in one batch with an item that is due. Waking the
-/// task costs as much as renewing dozens of locks.
+/// A timer may fire up to this much early, so that its item is handled in one batch with an item
+/// that is due. This saves CPU time, because waking the timer task once costs as much as renewing
+/// dozens of locks.
 const MAX_SLACK: Duration = Duration::from_millis(35);
 
-/// Items that are not yet due join a batch only until it has this size, which limits the burst of
-/// requests to the store.
+/// Items that are not yet due are added to a batch only while it has fewer items than this. That
+/// limits how many requests the store receives at the same time.
 const MAX_BURST: usize = 4 * MAX_BATCH;
 
-/// While items are being inserted, the task wakes up at least this often. It exits only after a
-/// whole interval without insertions. So a caller that acquires and releases locks in a loop does
-/// not have to spawn or wake the task each time.
+/// While items are being inserted into the timer queue, its task wakes up at least this often. The
+/// task exits only if the queue is empty and nothing was inserted for a whole interval. So a caller
+/// that acquires and releases locks in a loop does not have to spawn or wake the task each time.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
 /// An item of a [`Schedule`].
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
-    /// The type of the requests in the schedule's [`Backlog`].
+    /// The type of the requests that wait in the [`Backlog`] while a backend call is in flight.
     type Queued: Send;
 
-    /// The store of the item. A shutdown must wait while the item is handled.
+    /// The client of the item's store. The timer task registers a call with this client while it
+    /// handles the item, so that a shutdown waits for it.
     fn store(&self) -> &Arc<StoreClient>;
 
-    /// Handles the items that are due. Called by the schedule's task.
+    /// Handles the items that are due. Called by the timer task.
     fn handle_due(due: DueBatch<Self>);
 
     /// Tells the item that the application's runtime may be shutting down: see
@@ -59,8 +63,9 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     fn runtime_may_end(self: &Arc<Self>);
 }
 
-/// The items of one runtime, ordered by due time. The schedule's task runs while there are items,
-/// and briefly after that: see [`IDLE_INTERVAL`].
+/// A timer queue: the items of one runtime, ordered by due time. One task handles the items when
+/// they become due. That task runs while the queue has items, and for a short time afterwards: see
+/// [`IDLE_INTERVAL`].
 pub(crate) struct Schedule<T: Scheduled> {
     /// Spawns jobs on the application's runtime.
     spawner: Arc<Spawner>,
@@ -68,24 +73,25 @@ pub(crate) struct Schedule<T: Scheduled> {
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Wakes the schedule's task and its `StandBy` task when a new item is due before their next
-    /// wake-up.
+    /// Signals that a new item is due before the next planned wake-up. Both the timer task and the
+    /// `StandBy` task, which replaces it if a test pauses the clock, wait for this signal.
     earlier: watch::Sender<()>,
 }
 
 struct Entries<T> {
     items: BTreeMap<ScheduleSlot, Arc<T>>,
     next_number: NonZeroU32,
-    /// Whether an item was inserted since the task last woke up.
+    /// Whether an item was inserted since the timer task last woke up.
     was_used: bool,
     task: Option<RunningTask>,
-    /// Whether the next task may run on the renewal thread.
+    /// Whether a newly started timer task may run on the library's renewal thread, instead of on
+    /// the application's runtime.
     may_use_library_thread: bool,
-    /// When the task wakes up next, if it sleeps.
+    /// When the timer task next wakes up, if it is sleeping.
     next_check: Option<Reading>,
 }
 
-/// The task that serves a schedule.
+/// The currently running timer task, which handles the items when they become due.
 struct RunningTask {
     number: NonZeroU32,
     /// The renewal thread on which the task runs, or `None` if the task runs on the application's
@@ -96,8 +102,8 @@ struct RunningTask {
     watcher: Option<oneshot::Sender<()>>,
 }
 
-/// The key of an item in a schedule. `number` distinguishes items with the same due time, and wraps
-/// around after 2^32 insertions.
+/// The key of an item in the timer queue. `number` distinguishes items with the same due time, and
+/// wraps around after 2^32 insertions.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ScheduleSlot {
     due: Reading,
@@ -106,11 +112,12 @@ pub(crate) struct ScheduleSlot {
     slack: u32,
 }
 
-/// Items that are due, and have been removed from the schedule.
+/// Items that are due, and have been removed from the timer queue.
 pub(crate) struct DueBatch<T> {
     pub(crate) items: BTreeMap<ScheduleSlot, Arc<T>>,
     pub(crate) now: Moment,
-    /// Makes a shutdown wait while the items are in no schedule. `None` if nothing is due.
+    /// Makes a shutdown wait while these items are being handled, because the shutdown cannot find
+    /// them in the timer queue. `None` if no item is due.
     pub(crate) call: Option<InFlightCall>,
 }
 
@@ -136,7 +143,8 @@ impl ScheduleSlot {
 }
 
 impl<T> Entries<T> {
-    /// Creates a slot that is due `after` from `now`, or up to `slack` earlier.
+    /// Creates the timer queue key for an item that is due at `now + after`, and may be handled up
+    /// to `slack` earlier.
     fn new_slot(&mut self, now: Moment, after: Duration, slack: Duration) -> ScheduleSlot {
         ScheduleSlot {
             due: now.reading().after(after),
@@ -159,8 +167,9 @@ impl<T> Entries<T> {
         self.items.keys().next().map(|slot| slot.due)
     }
 
-    /// Removes and returns the items that are due. If there are any, it adds the following items
-    /// whose slack allows that, up to [`MAX_BURST`].
+    /// Removes and returns the items that are due. If at least one item is due, the batch also
+    /// includes the next items that may be handled early, as long as it has fewer than
+    /// [`MAX_BURST`] items.
     fn take_due(&mut self, now: Reading) -> BTreeMap<ScheduleSlot, Arc<T>> {
         if self.first_due().is_none_or(|due| due > now) {
             return BTreeMap::new();
@@ -178,8 +187,8 @@ impl<T> Entries<T> {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// Creates an empty schedule for `runtime`. With `may_use_library_thread`, the items may be
-    /// handled on the renewal thread.
+    /// Creates an empty timer queue for `runtime`. If `may_use_library_thread` is `true`, its items
+    /// may be handled on the library's renewal thread.
     pub(crate) fn new(runtime: Handle, may_use_library_thread: bool) -> Arc<Self> {
         let spawner = Spawner::new(runtime, may_use_library_thread);
         Arc::new(Self {
@@ -207,31 +216,32 @@ impl<T: Scheduled> Schedule<T> {
         &self.spawner
     }
 
-    /// Whether there are items, but their task was dropped when its runtime shut down.
+    /// Whether the timer queue has items but no task to handle them, because the task was dropped
+    /// when its runtime shut down.
     pub(crate) fn is_abandoned(&self) -> bool {
         let entries = self.entries();
         entries.task.is_none() && !entries.items.is_empty()
     }
 
-    /// The renewal thread, if the items are handled there and the caller uses real time, as that
-    /// thread does.
+    /// Returns the library's renewal thread, if the timer task runs on it. Returns `None` if the
+    /// caller's tokio clock is paused, because the renewal thread only sees real time.
     pub(crate) fn thread(&self) -> Option<ThreadUser> {
         let thread = self.entries().task.as_ref()?.thread.clone();
         thread.filter(|_| !clock::is_virtual())
     }
 
-    /// The limiter for the background releases on this schedule's runtime.
+    /// Limits how many background releases are in flight on this runtime.
     pub(crate) fn releases(&self) -> &Arc<ReleaseLimiter> {
         &self.releases
     }
 
-    /// The source of new owners for the attempts on this schedule's runtime.
+    /// Generates the random owner identities for the attempts that are sent from this runtime.
     pub(crate) fn owners(&self) -> &OwnerSource {
         &self.owners
     }
 
-    /// The requests that wait for the call in flight to finish. Their items also stay in the
-    /// schedule.
+    /// The requests that wait for a backend call in flight to finish. While a request waits here,
+    /// its item keeps its timer in the timer queue.
     pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
@@ -240,13 +250,15 @@ impl<T: Scheduled> Schedule<T> {
         lock(&self.entries)
     }
 
-    /// All items, except for those that are being handled.
+    /// Returns all items in the timer queue. This excludes items that the timer task has removed
+    /// and is currently handling.
     pub(crate) fn items(&self) -> Vec<Arc<T>> {
         self.entries().items.values().cloned().collect()
     }
 
-    /// Schedules `item` to be handled `after` from `now`, or up to `slack` earlier. The item's
-    /// `old` slot is removed under the same lock, so that a shutdown always finds the item.
+    /// Schedules `item` to be handled at `now + after`, or up to `slack` earlier. The item's `old`
+    /// timer is replaced atomically, so that a concurrent shutdown always finds the item in the
+    /// timer queue.
     pub(crate) fn insert(
         self: &Arc<Self>,
         item: &Arc<T>,
@@ -271,7 +283,8 @@ impl<T: Scheduled> Schedule<T> {
         drop(removed);
     }
 
-    /// Makes sure that the task runs, and wakes up in time for `slot`.
+    /// Starts the timer task if it is not running, or wakes it if `slot` is due before its next
+    /// planned wake-up.
     fn wake(
         self: &Arc<Self>,
         mut entries: MutexGuard<'_, Entries<T>>,
@@ -282,9 +295,10 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // Limit `next_check` to `IDLE_INTERVAL` from now, as the schedule's task will when it
-            // wakes up. The `StandBy` task reads `next_check`, and must not sleep longer than the
-            // task.
+            // After this insertion, the timer task will sleep for at most `IDLE_INTERVAL`. Apply
+            // the same limit to `next_check` now, because the `StandBy` task sleeps until
+            // `next_check`, and must not wake up later than the timer task that it may have to
+            // replace.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);
@@ -292,8 +306,8 @@ impl<T: Scheduled> Schedule<T> {
         }
     }
 
-    /// Removes the items that are due, and returns them with the time of the next wake-up. If there
-    /// are neither items nor a next wake-up, the calling `task` must exit.
+    /// Removes the items that are due, and returns them with the time at which the timer task must
+    /// next wake up. If this returns no items and no time, the calling `task` must exit.
     fn take_due(&self, task: NonZeroU32) -> (DueBatch<T>, Option<Reading>) {
         let moment = Moment::now();
         let now = moment.reading();
@@ -309,8 +323,8 @@ impl<T: Scheduled> Schedule<T> {
         } else if items.is_empty() && entries.next_check.is_none() {
             entries.task = None;
         }
-        // Count a call as in flight before unlocking, so that a shutdown sees either the items in
-        // the schedule or that call.
+        // Register an in-flight call before unlocking the mutex. A concurrent shutdown then either
+        // finds the items in the timer queue, or waits for that call.
         let first = items.values().next();
         let due = DueBatch {
             call: first.map(|item| item.store().owned_call()),

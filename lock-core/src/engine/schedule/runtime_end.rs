@@ -1,8 +1,9 @@
-//! Notifies the items of a schedule when the application's runtime shuts down.
+//! Notifies the items of a timer queue when the application's runtime shuts down.
 //!
-//! The schedule's own task cannot detect that, because it may run on the renewal thread. So an idle
-//! task waits on the application's runtime. The runtime drops that task when it shuts down, and the
-//! task's destructor notifies the items.
+//! The timer task cannot detect that the application's runtime shuts down, because it may run on
+//! the library's renewal thread. So a separate watcher task waits on the application's runtime. The
+//! runtime drops the watcher when it shuts down, and the watcher's destructor notifies the items in
+//! the timer queue.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,17 +17,21 @@ use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
 use crate::telemetry::catch_panic;
 
-/// Calls [`Scheduled::runtime_may_end`] for each item when it is dropped.
+/// A task that waits on the application's runtime. When the task is dropped, it calls
+/// [`Scheduled::runtime_may_end`] for each item in the timer queue.
 struct RuntimeWatcher<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
-    /// Resolves when the schedule's task has ended, so that an idle process keeps no task.
+    /// Resolves when the timer task has ended. The watcher then exits too, so that the library
+    /// leaves no task running in a process without locks.
     idle: oneshot::Receiver<()>,
-    /// `None` after `idle` has resolved.
+    /// The store whose in-flight calls a runtime shutdown must wait for. It is set to `None` when
+    /// the watcher exits normally, because the runtime is then not shutting down.
     store: Option<Arc<StoreClient>>,
 }
 
-/// Delays the shutdown of a runtime until no call is in flight. This covers an item that the
-/// schedule's task has just removed, and that the watcher therefore cannot find.
+/// Delays the shutdown of a runtime until no call to the store is in flight. This protects an item
+/// that the timer task is handling at that moment. Such an item is not in the timer queue, so it is
+/// not notified of the shutdown.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {
@@ -74,8 +79,9 @@ impl<T: Scheduled> RuntimeWatcher<T> {
 
 impl<T: Scheduled> Drop for RuntimeWatcher<T> {
     fn drop(&mut self) {
-        // Close the channel before listing the items. A caller that inserts an item too late for
-        // the list then sees the closed channel, and starts a new watcher.
+        // Close the channel before listing the items to notify. If another thread inserts an item
+        // after the list was made, that thread sees the closed channel and starts a new watcher
+        // task, so the item is not missed.
         self.idle.close();
         for item in self.schedule.items() {
             catch_panic(|| item.runtime_may_end());

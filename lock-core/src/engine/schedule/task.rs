@@ -1,8 +1,9 @@
-//! The task that serves a schedule, on the renewal thread or on the application's runtime.
+//! The timer task, which handles the items of a timer queue when they become due. It runs on the
+//! library's renewal thread or on the application's runtime.
 //!
-//! A single task sleeps until the first item is due, because a timer and a task for each lock would
-//! cost more than the renewals themselves. The task exits when the schedule has been empty for a
-//! moment, so that the library keeps no task or thread in a process without locks.
+//! A single task sleeps until the first item is due, because a tokio timer and a task for each lock
+//! would cost more than the renewals themselves. The task exits when the timer queue has been empty
+//! for a moment, so that the library keeps no task or thread in a process without locks.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -18,7 +19,8 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::threads::{RENEWALS, ThreadUser};
 use crate::runtime::timer;
 
-/// The minimum interval between two checks of a [`StandBy`] task.
+/// The minimum time that a [`StandBy`] task sleeps between two checks of whether tokio's clock is
+/// paused.
 const MIN_STAND_BY: Duration = Duration::from_millis(10);
 
 impl<T: Scheduled> Schedule<T> {
@@ -34,10 +36,12 @@ impl<T: Scheduled> Schedule<T> {
             self.runtime().spawn(boxed(task.run()));
             return;
         };
-        // Spawn the schedule's task from here, and not from the `StandBy` task, because the
-        // application may block its runtime before the standby first runs.
+        // Spawn the timer task on the renewal thread right here. If the `StandBy` task spawned it,
+        // renewals might never start: `StandBy` runs on the application's runtime, which the
+        // application may block before `StandBy` is first polled.
         let task = thread.runtime.spawn(boxed(task.run()));
-        // Only a current-thread runtime can pause its clock, so other runtimes need no standby.
+        // The `StandBy` task takes over the timers if a test pauses tokio's clock. Only a
+        // current-thread runtime can pause its clock, so other runtimes do not need that task.
         if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let schedule = Arc::clone(self);
             self.runtime()
@@ -45,8 +49,8 @@ impl<T: Scheduled> Schedule<T> {
         }
     }
 
-    /// Registers a new task for the schedule. The previous task, if any, exits when it next wakes
-    /// up.
+    /// Registers a new timer task for this queue. The previous timer task, if any, exits when it
+    /// next wakes up.
     fn new_task(
         self: &Arc<Self>,
         entries: &mut Entries<T>,
@@ -65,8 +69,8 @@ impl<T: Scheduled> Schedule<T> {
     }
 }
 
-/// The task of a schedule. Dropping it, even before its first poll, unregisters it, so that the
-/// next insertion starts a new task.
+/// The state of a timer task. Dropping this value, even before the task is first polled,
+/// unregisters the task, so that inserting the next item starts a new timer task.
 struct TaskGuard<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     number: NonZeroU32,
@@ -102,9 +106,9 @@ impl<T: Scheduled> Drop for TaskGuard<T> {
     }
 }
 
-/// A standby task on the application's runtime, which exists while the renewal thread serves the
-/// schedule. If a test pauses tokio's clock, the standby takes over, because the renewal thread
-/// only sees real time.
+/// A task that waits on the application's runtime while the timer task runs on the library's
+/// renewal thread. If a test pauses tokio's clock, this task takes over the timers, because the
+/// renewal thread only sees real time.
 struct StandBy<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     task: JoinHandle<()>,
@@ -130,8 +134,8 @@ impl<T: Scheduled> StandBy<T> {
         }
     }
 
-    /// Returns a task that replaces the task on the renewal thread, if the old task still serves
-    /// the schedule.
+    /// Returns a new timer task for the application's runtime, which replaces the timer task on the
+    /// renewal thread. Returns `None` if no timer task is registered on that thread anymore.
     fn take_over(&self) -> Option<TaskGuard<T>> {
         let mut entries = self.schedule.entries();
         entries.may_use_library_thread = false;

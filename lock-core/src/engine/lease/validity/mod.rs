@@ -24,8 +24,9 @@
 //!    was released, handed off or handed over. The entry may have a new guard by then, and that
 //!    guard may have shortened it.
 //!
-//! A late copy of any other request is harmless. A renewal with [`Renew::AtLeast`] can only extend
-//! the entry, and the store ignores requests of an owner that no longer has the entry.
+//! Only a request that shortens the entry is dangerous as a late copy. A late renewal with
+//! [`Renew::AtLeast`] can only extend the entry, and the store ignores requests from an owner that
+//! no longer has the entry.
 
 use std::time::Duration;
 
@@ -38,7 +39,8 @@ use crate::runtime::duration::nanos;
 /// What a lease knows about the expiry of its entry.
 #[derive(Debug, Clone)]
 pub(super) struct Validity {
-    /// The entry lasts for at least `ttl` from this time on.
+    /// When the request that set the entry's current expiry was sent. The entry lasts for at least
+    /// `ttl` after this time.
     since: Moment,
     /// The ttl in nanoseconds, which takes less space than a `Duration` in each held lock.
     ttl: u64,
@@ -50,10 +52,11 @@ pub(super) struct Validity {
     has_ended: bool,
 }
 
-/// The effects that requests without a definite outcome may still have.
+/// Tracks whether requests with an unknown outcome may still change the entry.
 #[derive(Debug, Clone, Copy, Default)]
 struct Uncertainty {
-    /// A request that was sent after the last confirmed one has an unknown outcome.
+    /// Whether any request that was sent since the store's last successful response has an unknown
+    /// outcome.
     is_unknown: bool,
     /// The store may still apply a request that shortens the entry.
     is_capped: bool,
@@ -67,7 +70,8 @@ pub(super) struct Sent {
     ttl: Duration,
     how: Renew,
     number: u32,
-    /// The uncertainty to restore if this request turns out not to be applied.
+    /// The lease's `Uncertainty` from before this request was sent. It is restored if the store
+    /// definitely did not apply the request.
     uncertainty_before: Uncertainty,
 }
 
@@ -86,7 +90,7 @@ impl Sent {
 }
 
 impl Validity {
-    /// The validity of a grant for `ttl`, whose attempt was sent at `sent`.
+    /// Creates the state for a new grant of `ttl`, whose attempt was sent at `sent`.
     pub(super) fn new(sent: Moment, ttl: Duration) -> Self {
         Self {
             since: sent,
@@ -99,7 +103,8 @@ impl Validity {
         }
     }
 
-    /// Records a renewal for `ttl`. Call it before the request is sent, and after `now` was read.
+    /// Records that a renewal for `ttl` is about to be sent. The caller must first read `now` from
+    /// the clock, then call this method, and only then send the request.
     pub(super) fn sending(&mut self, now: Moment, ttl: Duration, how: Renew) -> Sent {
         let uncertainty_before = self.uncertainty;
         self.requests = self.requests.wrapping_add(1);
@@ -118,8 +123,8 @@ impl Validity {
         }
     }
 
-    /// Assumes that the entry expires `ttl` after `now`, unless it expires earlier. This is always
-    /// safe, even if no request is sent.
+    /// Moves the deadline earlier, as if the entry expired `ttl` after `now`. This never extends
+    /// the deadline, so it is safe even if no request to shorten the entry is ever sent.
     pub(super) fn shorten(&mut self, now: Moment, ttl: Duration) {
         self.lower_deadline(now.after(validity(ttl)));
         if ttl < self.entry_time_left(now) {
@@ -128,7 +133,8 @@ impl Validity {
         }
     }
 
-    /// Applies the outcome of `sent`. `resends` says that the client may have sent copies of it.
+    /// Applies the outcome of the request `sent`. `resends` is `true` if the store's client library
+    /// may have silently sent that request more than once.
     pub(super) fn answered(
         &mut self,
         sent: Sent,
@@ -142,8 +148,8 @@ impl Validity {
         match outcome {
             Outcome::Answered(Ownership::Held) => self.confirm(&sent, now, resends),
             Outcome::NotApplied(_) => self.uncertainty = sent.uncertainty_before,
-            // The lease ends after a loss, and `sending` has already assumed the worst case for an
-            // unknown outcome.
+            // There is nothing to record. If the store reports that the lock is lost, the lease
+            // ends anyway. If the outcome is unknown, `sending` has already assumed the worst case.
             Outcome::Answered(_) | Outcome::Unknown(_) => {}
         }
     }
@@ -151,8 +157,9 @@ impl Validity {
     fn confirm(&mut self, sent: &Sent, now: Moment, resends: bool) {
         self.uncertainty.is_unknown = false;
         if sent.how == Renew::Exactly && !resends {
-            // The only copy of the shortening has been applied, so it cannot undo a later renewal.
-            // The cap of an earlier shortening stays.
+            // This request to shorten the entry was sent only once and has been applied, so it
+            // cannot undo a later renewal. Renewals may extend the deadline again, unless an
+            // earlier request to shorten the entry may still arrive.
             self.uncertainty.is_capped = sent.uncertainty_before.is_capped;
             self.latest_expiry = now.after(sent.ttl);
         }
@@ -173,9 +180,10 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// Returns a copy for the next user of the same entry, whose deadline can be extended again.
-    /// Another guard may get the copy only if the lease was [settled](Self::is_settled) when it
-    /// ended.
+    /// Returns a copy of this state for the next user of the same entry. The copy is not marked as
+    /// ended, so renewals can extend its deadline again. The copy may go to another guard only if
+    /// no request could still change the entry when the lease ended: see
+    /// [`is_settled`](Self::is_settled).
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
@@ -193,34 +201,37 @@ impl Validity {
         self.deadline.left(&now)
     }
 
-    /// The ttl of the last request that was confirmed, or that shortens the entry.
+    /// The entry's current ttl: that of the last request that the store confirmed. A request that
+    /// shortens the entry counts as soon as it is sent.
     pub(super) const fn ttl(&self) -> Duration {
         Duration::from_nanos(self.ttl)
     }
 
-    /// The time since the request that determines `ttl` was sent.
+    /// The time since the request that set the entry's current ttl was sent.
     pub(super) fn age(&self, now: Moment) -> Duration {
         self.since.until(&now)
     }
 
-    /// The time until the entry expires, without the allowance for clock drift.
+    /// The time until the entry expires. Unlike the deadline, this has no safety margin for clock
+    /// drift.
     pub(super) fn entry_time_left(&self, now: Moment) -> Duration {
         self.ttl().saturating_sub(self.age(now))
     }
 
-    /// The expiry of the entry, assuming that every request without a response was applied when it
-    /// was sent.
+    /// The latest time at which the entry is expected to expire. It assumes that the store applied
+    /// every request whose response is missing, at the moment when the request was sent.
     pub(super) const fn latest_expiry(&self) -> Deadline {
         self.latest_expiry
     }
 
-    /// Whether a request that shortens the entry may still arrive, so that a renewal is useless.
+    /// Whether a request that shortens the entry may still reach the store. Such a request could
+    /// undo any renewal, so renewals do not extend the deadline while this is `true`.
     pub(super) const fn is_capped(&self) -> bool {
         self.uncertainty.is_capped
     }
 
-    /// Whether the last request has a definite outcome, and no request can still shorten the entry.
-    /// Only then may another guard get the entry.
+    /// Whether the outcome of the last request is known, and no request can still shorten the
+    /// entry. The entry may be passed to another guard only if both conditions hold.
     pub(super) const fn is_settled(&self) -> bool {
         !self.uncertainty.is_unknown && !self.uncertainty.is_capped
     }
