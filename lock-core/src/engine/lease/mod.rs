@@ -366,7 +366,8 @@ impl Lease {
     }
 
     fn unknown_outcome(&self) -> LockError {
-        let message = "an earlier request for this lock may still take effect";
+        let message = "a request to change this lock's expiry is unconfirmed, and the store may \
+                       still apply it";
         LockError::Unknown {
             key: self.key.clone(),
             source: BackendError::unknown(message),

@@ -58,7 +58,9 @@ impl Lease {
     /// The error for an update that timed out before it was sent, while waiting for an earlier
     /// request.
     pub(super) fn update_in_progress(&self) -> LockError {
-        let source = BackendError::transient("an earlier renewal of this lock has no response yet");
+        let source = BackendError::transient(
+            "timed out waiting for the store to respond to an earlier renewal",
+        );
         LockError::from_backend(&self.key, source)
     }
 }

@@ -308,8 +308,8 @@ impl Lease {
         }
         LockError::Unsupported {
             key: self.key.clone(),
-            what: "extending a lock after it was shortened, because its client may send requests \
-                   twice"
+            what: "extending a lock after it was shortened, because the store's client library \
+                   may resend the request that shortened the lock, and undo the extension"
                 .to_owned(),
         }
     }
