@@ -51,21 +51,23 @@ pub mod threaded;
 /// not wait for locks. It sends only the requests that lock-core asks for, and those that maintain
 /// its own connections and data.
 ///
-/// The backend manages its connections, and the [`kit`] does most of that work: it opens them in
-/// tasks, replaces them, and tracks the subscribers.
+/// The backend manages its own connections. The helpers in the module [`kit`] do most of that work:
+/// they open connections in background tasks, replace broken connections, and track the subscribers
+/// to wake-ups.
 ///
 /// A backend may resend a request if the first copy was not applied, or if a late copy cannot
-/// remove or shorten a holder's entry. If its client library may resend other requests, the backend
-/// must declare [`Capabilities::resends`]. Any request can reach the store long after its
-/// connection broke.
+/// remove or shorten a holder's entry. If the store's client library may resend requests in any
+/// other case, the backend must declare [`Capabilities::resends`]. Any request can reach the store
+/// long after its connection broke.
 ///
-/// lock-core drops a call when it times out, and only then retries it. Attempts and renewals carry
-/// their timeout in the field `patience`. Before the drop, each call is polled one last time, so
-/// that [`Reconnecting`](kit::Reconnecting) can report that a request without a connection was
-/// never sent.
+/// When a call to the backend times out, lock-core drops its future, and only then retries the
+/// request. Attempts and renewals carry their timeout in the field `patience`. Before the drop,
+/// lock-core polls the future one last time. This lets [`Reconnecting`](kit::Reconnecting) report
+/// that a request that was still waiting for a connection was never sent.
 ///
-/// The kit reads the timeout, and whether a poll is the last one, from a thread-local variable. So
-/// use the kit inside the call's own future, and not in a spawned task.
+/// The helpers in `kit` read the timeout of a call from a thread-local variable, which also tells
+/// them whether the current poll is the last one before the call is dropped. So use these helpers
+/// inside the call's own future, and not in a spawned task.
 ///
 /// A backend reports failures as errors. It logs only warnings about the deployment that no error
 /// would show, such as a password that is sent without encryption.
@@ -74,8 +76,8 @@ pub mod threaded;
 /// expires. Only a lock with several holders has more than one entry.
 ///
 /// 1. A request takes effect in one atomic step at the store. A backend that reads before it writes
-///    must make the write conditional on the entry being unchanged, and otherwise read again.
-///    `exclusion::of_many_concurrent_attempts_one_is_granted`,
+///    must make the write conditional on the entry being unchanged, and must read again if the
+///    entry has changed. `exclusion::of_many_concurrent_attempts_one_is_granted`,
 ///    `exclusion::small_histories_are_linearizable`
 /// 2. An entry always has an expiry, which is set in the same step that creates the entry.
 ///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl`
@@ -102,21 +104,25 @@ pub mod threaded;
 ///    in the store's lock format, the lock is busy. The store's own tests check that, because no
 ///    conformance case knows that format.
 ///
-/// For requests that arrive late, lock-core and [`Quorum`](crate::Quorum) need only two things:
+/// A request may reach the store late. To stay safe in that case, lock-core and
+/// [`Quorum`](crate::Quorum) need only two guarantees from a backend:
 ///
-/// - A ttl counts from some instant between the call and its effect. That instant need not be the
-///   request's arrival at the store.
-/// - A result applies to every copy of its request. After "not applied", no copy may ever take
-///   effect. So if a backend resends a request that may have arrived, and the retry fails, the
-///   outcome is unknown. After a confirmed [`Renew::Exactly`], no copy of it may undo a later
+/// - The ttl of an entry starts at some instant between the call of the backend's method and the
+///   moment at which the request takes effect. That instant need not be the request's arrival at
+///   the store.
+/// - The result of a call covers every copy of the request that was sent. After the backend has
+///   reported "not applied", no copy may ever take effect. So if a backend resends a request that
+///   may have arrived, and the retry fails, the backend must report an unknown outcome. After the
+///   backend has confirmed a [`Renew::Exactly`], no late copy of that request may undo a later
 ///   renewal, unless the backend declares [`Capabilities::resends`].
 ///
-/// Clients may see an entry expire at different times, but never before its ttl has passed. Until a
-/// write removes the entry, a client that has not seen it expire may still renew it. That cannot
-/// cause a second holder.
+/// Different clients may consider an entry expired at different times, but never before its ttl has
+/// passed. A client that does not yet consider the entry expired may still renew it, until a write
+/// removes the entry. Such a renewal cannot cause a second holder, because another client must
+/// first replace the entry to get the lock.
 ///
-/// `lock-testkit` tests this contract. Each promise, here and below, is followed by the names of
-/// its conformance cases.
+/// The conformance tests of `lock-testkit` check this contract. Each rule in the documentation of
+/// this trait and its methods is followed by the names of the tests that check it.
 ///
 /// # Locks with several holders
 ///
@@ -130,21 +136,21 @@ pub mod threaded;
 ///    `counted::there_are_exactly_as_many_holders_as_allowed`, `counted::the_smallest_limit_counts`
 /// 2. Each entry has its own expiry. `shared::each_reader_has_its_own_ttl`,
 ///    `counted::a_waiter_takes_the_place_of_a_holder_that_died`
-/// 3. A renewal, a release or a resent attempt affects only the entry of its owner. If the owner
-///    has none and others hold the lock, renewals and releases return [`Ownership::Taken`].
+/// 3. A renewal, a release or a resent attempt affects only the entry of its owner. If that owner
+///    has no entry and others hold the lock, renewals and releases return [`Ownership::Taken`].
 ///    `shared::a_release_ends_one_reader`, `shared::a_repeated_attempt_adds_no_reader`
 /// 4. An attempt reserves fencing tokens only if the lock has no other holder. Otherwise its grant
 ///    has the same tokens as the other holders.
 ///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`
-/// 5. With [`AcquireRequest::from`], the new owner replaces the owner in `from`, and gets its
-///    limit. The other holders stay. `shared::a_ticket_moves_one_reader`
+/// 5. With [`AcquireRequest::from`], the new owner replaces the owner in `from`, and inherits that
+///    owner's `at_most`. The other holders stay. `shared::a_ticket_moves_one_reader`
 /// 6. An inspection returns the holder with the entry that lasts longest, and the number of the
 ///    others in [`Holder::others`]. `shared::an_inspection_counts_the_other_readers`
-/// 7. When the lock becomes free, all waiters for which it has room get it, not only the first.
-///    `shared::readers_that_wait_get_the_lock_together`
+/// 7. When the lock becomes free, it is granted to as many waiters as it has room for, and not only
+///    to the first waiter. `shared::readers_that_wait_get_the_lock_together`
 /// 8. With [`Capabilities::order`], an attempt is granted only if the lock also has room for all
-///    waiters ahead of it. So readers cannot keep a writer waiting forever.
-///    `shared::a_waiting_writer_is_served_before_later_readers`
+///    waiters ahead of the caller in the store's queue. So readers cannot keep a writer waiting
+///    forever. `shared::a_waiting_writer_is_served_before_later_readers`
 /// 9. [`ForceRelease`](crate::backend::force::ForceRelease) removes all entries of the lock.
 ///    `shared::force_ends_all_readers`
 #[cfg_attr(feature = "mock", mockall::automock)]
@@ -165,24 +171,26 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///
     /// 1. Grants the lock if there is no entry or the entry has expired. Otherwise returns busy,
     ///    and does not change the entry. With [`Capabilities::order`], the result is also busy
-    ///    while it is another waiter's turn. `exclusion::a_held_key_is_busy_for_everybody_else`,
-    ///    `expiry::an_entry_ends_by_itself`, `exclusion::a_busy_answer_touches_nothing`. A busy
-    ///    response contains the holder's label, the remaining time of its entry, and an upper bound
-    ///    of its fencing token if the store knows one. `lifecycle::a_busy_answer_names_the_holder`
+    ///    while another waiter is ahead in the store's queue.
+    ///    `exclusion::a_held_key_is_busy_for_everybody_else`, `expiry::an_entry_ends_by_itself`,
+    ///    `exclusion::a_busy_answer_touches_nothing`. A busy response contains the holder's label,
+    ///    the remaining time of its entry, and an upper bound of its fencing token if the store
+    ///    knows one. `lifecycle::a_busy_answer_names_the_holder`
     /// 2. Is idempotent for its owner. If the entry already belongs to this owner, the result is
     ///    the same grant, and the entry is not changed: a late copy of the request must not shorten
-    ///    an entry that was extended since. A copy requests as many tokens as the original.
-    ///    `lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing`,
+    ///    an entry that was extended since. A resent request asks for as many fencing tokens as the
+    ///    original. `lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing`,
     ///    `faults::a_late_copy_shortens_nothing`
-    /// 3. With `request.from`: grants only while `from` owns the entry, and replaces the owner in
-    ///    the same step. Otherwise returns busy. The response is empty ([`Busy::default`]) only if
-    ///    there is no entry. If an entry exists but nothing is known about it, set
-    ///    [`Busy::recheck`]. `hand_over::a_hand_over_replaces_the_owner_once`,
+    /// 3. If `request.from` is set (a hand-over), grants the lock only while `from` owns the entry,
+    ///    and replaces the owner in the same step. Otherwise returns busy. The busy response is
+    ///    empty ([`Busy::default`]) only if there is no entry. If an entry exists but nothing is
+    ///    known about it, set [`Busy::recheck`], so that the response is not empty.
+    ///    `hand_over::a_hand_over_replaces_the_owner_once`,
     ///    `hand_over::a_hand_over_from_a_stranger_is_refused`,
     ///    `hand_over::a_hand_over_of_a_free_key_is_refused`
-    /// 4. With fencing, the grant reserves up to `request.tokens` numbers in the same step. They
-    ///    are greater than all numbers that were reserved for this key before, even after a
-    ///    release, expiry or loss of data.
+    /// 4. If the store has fencing tokens, the grant reserves up to `request.tokens` numbers in the
+    ///    same step. They are greater than all numbers that were reserved for this key before, even
+    ///    after a release, expiry or loss of data.
     ///    `fencing::a_grant_has_at_least_one_token_and_no_more_than_requested`,
     ///    `fencing::tokens_rise_over_a_thousand_grants`, `fencing::tokens_rise_across_expiry`,
     ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`
@@ -191,19 +199,20 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    `waiting::a_wait_of_zero_is_one_attempt`
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError>;
 
-    /// Renews one or thousands of entries, in as few commands as the store allows.
+    /// Renews a batch of entries, which may have one entry or thousands, in as few commands as the
+    /// store allows.
     ///
     /// 1. Returns the results in the order of the requests. A missing result counts as an unknown
-    ///    outcome. The same key may occur several times, for its owner and for an earlier one.
-    ///    `renewal::a_thousand_renewals_are_answered_in_order`
+    ///    outcome. The same key may occur several times, for example with its current owner and
+    ///    with an earlier owner. `renewal::a_thousand_renewals_are_answered_in_order`
     /// 2. [`Renew::AtLeast`] never shortens the remaining time of an entry; [`Renew::Exactly`] sets
     ///    it. `renewal::a_renewal_with_at_least_never_shortens_an_entry`,
     ///    `renewal::a_renewal_with_exactly_can_shorten_an_entry`
     /// 3. Never recreates an entry that has expired or was removed.
     ///    `renewal::renewing_after_an_eviction_does_not_resurrect`
     /// 4. A failure for one key does not affect the renewal of the others. If the keys are on
-    ///    several servers, neither does a server that does not respond: see
-    ///    [`RenewRequest::patience`].
+    ///    several servers, an unresponsive server does not affect the keys on the other servers:
+    ///    see [`RenewRequest::patience`].
     ///    `renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed`
     async fn renew<'a>(
         &self,
@@ -219,8 +228,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///    `waiting::a_release_wakes_all_subscribers`
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError>;
 
-    /// Returns the holder of `key`, or `None` if it is free. It changes nothing. The result
-    /// contains the remaining time of each entry that the store granted.
+    /// Returns the holder of `key`, or `None` if the lock is free. It changes nothing in the store.
+    /// If the store granted the entry, the result must contain the entry's remaining time.
     /// `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
     /// `expiry::every_entry_has_an_end`
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
@@ -239,10 +248,12 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// `lifecycle::capabilities_never_change_and_match_the_behaviour`
     fn capabilities(&self) -> Capabilities;
 
-    /// The wake-ups of this store: `Some` exactly if [`Capabilities::wakeups`] is set.
+    /// Returns the interface for subscribing to this store's wake-ups. The result is `Some` if and
+    /// only if [`Capabilities::wakeups`] is set.
     ///
-    /// This method has no default implementation, because a wrapper that forgot to forward it would
-    /// make every waiter poll. `lifecycle::capabilities_never_change_and_match_the_behaviour`
+    /// This method has no default implementation. With a default of `None`, a backend that wraps
+    /// another backend could forget to forward the method, and every waiter would have to poll.
+    /// `lifecycle::capabilities_never_change_and_match_the_behaviour`
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>>;
 
     /// The address of the store, without secrets, or `None` (the default) if it is not known. A
@@ -251,8 +262,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
         None
     }
 
-    /// Returns the role and identity of the server that stores `key`. It is called only if
-    /// [`Capabilities::role`] is set.
+    /// Returns whether the server that stores `key` is a replica, and the identity of that server.
+    /// lock-core calls this method only if [`Capabilities::role`] is set.
     ///
     /// A [`Quorum`](crate::Quorum) gives no vote to a replica, and only one vote to members that
     /// share a server. The default [`Role`] describes a server that is not a replica, and has no
@@ -271,9 +282,10 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
 /// Wakes the waiters of a key.
 #[async_trait]
 pub trait Wakeups: Debug + Send + Sync {
-    /// Subscribes to the wake-ups of `key`, and with `place` also to those for this place in the
-    /// store's queue. Resolves when the subscription is active: every later release causes a
-    /// wake-up. `waiting::a_release_wakes_all_subscribers`
+    /// Subscribes to the wake-ups of `key`. If `place` is given, also subscribes to the wake-ups
+    /// that are addressed to that place in the store's queue. Resolves when the subscription is
+    /// active, so that every later release causes a wake-up.
+    /// `waiting::a_release_wakes_all_subscribers`
     async fn subscribe(
         &self,
         key: &LockKey,

@@ -26,12 +26,12 @@ use crate::types::owner::Owner;
 
 /// Why an attempt is sent.
 pub(super) enum Purpose {
-    /// The caller tries once.
+    /// The caller sends one attempt, and does not wait if the lock is busy.
     Single,
-    /// The caller takes the entry over from this owner.
+    /// The caller completes a hand-over: it takes over the entry that belongs to the given owner.
     TakeOver(Owner),
-    /// The caller acquires one lock of a set. The attempt takes no place in the store's queue. The
-    /// caller retries on its own after a failure.
+    /// The caller acquires several locks together, and this attempt is for one of them. The attempt
+    /// does not join the store's queue. If the attempt fails, the caller retries in its own loop.
     Batch,
     /// The caller waits for the lock, and began to wait at `since`. `was_busy` is set if an earlier
     /// attempt found the lock busy.
@@ -49,11 +49,12 @@ pub(super) struct FailedAttempt {
     pub(super) latency: Duration,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
-    /// Whether the store was already delivering wake-ups for the waiter's place before the attempt.
-    /// If so, no wake-up was missed between the attempt and a new subscription.
+    /// Whether the store was already delivering wake-ups for the waiter's place in the store's
+    /// queue before this attempt. If so, the waiter cannot miss a wake-up between the attempt and
+    /// its subscription, so it need not retry right after subscribing.
     pub(super) listening: bool,
-    /// Resolves when the release of this attempt has got a response or has failed. `None` if there
-    /// is nothing to release.
+    /// Resolves when the release of the entry that this attempt may have created has got a response
+    /// or has failed. `None` if the attempt cannot have created an entry.
     pub(super) released: Option<oneshot::Receiver<()>>,
     pub(super) head: Option<QueueHead>,
 }
@@ -67,21 +68,24 @@ struct PendingAttempt {
     owner: Owner,
     from: Option<Owner>,
     at_most: u32,
-    /// Whether the caller waits if the lock is busy. If not, the attempt must not use the place
-    /// that this process has in the store's queue, because the next waiter needs it.
+    /// Whether the caller waits if the lock is busy. The attempt of a caller that does not wait
+    /// must not use this process's place in the store's queue, because the next waiter needs that
+    /// place.
     waits: bool,
     wait_kind: WaitKind,
-    /// How long the lease may linger after its release.
+    /// How long the lease may *linger*: keep its entry after the guard is released, so that the
+    /// next caller in this process can get a hand-off.
     linger: Duration,
     sent: Moment,
 }
 
 impl Acquirer<'_> {
-    /// Sends one request with a new owner. The validity of a grant counts from `now`, which may be
-    /// in the past but not in the future.
+    /// Sends one attempt with a new owner. If the lock is granted, the holder's deadline is
+    /// computed from `now`. So `now` may be in the past, but must not be in the future.
     ///
-    /// A grant that arrives with less than the minimum validity is released. So is an attempt with
-    /// an unknown outcome, which may have been granted.
+    /// If a grant arrives so late that less than `min_validity` is left until its deadline, its
+    /// entry is released. An attempt with an unknown outcome is also followed by a release, because
+    /// the store may have granted it.
     pub(super) async fn attempt(
         &self,
         head: Option<QueueHead>,
@@ -125,9 +129,10 @@ impl Acquirer<'_> {
 
     /// Returns the timeout of an attempt.
     ///
-    /// On a slow store, a caller that retries gets the extended timeout. That timeout is limited to
-    /// the rest of the caller's wait, plus one operation timeout. The heartbeat of `head` is then
-    /// extended too, so that the waiters behind it do not take over.
+    /// While the store is slow, a caller that retries gets a longer timeout (`Timeouts::extended`),
+    /// but at most the rest of its wait plus one operation timeout. In that case, `head` announces
+    /// the longer timeout to its wait queue, so that the other waiters do not consider it stalled
+    /// and replace it.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,
@@ -208,8 +213,9 @@ fn run_attempt(
                 if let Some(head) = &mut head {
                     attempt.keep_place(head, busy.place, busy.is_queued);
                 }
-                // The holder may be an earlier attempt of this process that the store applied late.
-                // No guard exists for that attempt, so release its entry.
+                // The holder may be an earlier attempt of this process that got no response, and
+                // that the store applied later. No caller has a guard for such an attempt, so
+                // release its entry here.
                 let abandoned = &attempt.context.store.abandoned;
                 if let Some(owner) = abandoned.take_holder(&attempt.key, &busy.holder) {
                     drop(attempt.cleanup(&owner).granted());
@@ -282,8 +288,9 @@ impl PendingAttempt {
         budget: Budget,
     ) -> impl Future<Output = Outcome<Attempt>> {
         let options = &self.options;
-        // Reserve extra fencing tokens only if a hand-off is likely: a suitable waiter exists, or
-        // the lease may linger for one.
+        // Each hand-off uses up a fencing token. Reserve extra tokens only if a hand-off is likely:
+        // the next waiter could accept this lease, or the lease may be kept briefly after its
+        // release for a later caller.
         let expects_handoff = head.as_mut().is_some_and(|head| {
             head.next_waiter_satisfies(|next| next.allow_handoff(options, &self.owner))
         });

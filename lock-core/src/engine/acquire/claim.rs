@@ -1,40 +1,47 @@
-//! Claims: how a waiter gets its turn without a place in the store's queue.
+//! Claims, which keep a waiter outside the store's queue from starving. A *claim* is a helper entry
+//! with which a waiter asks other processes to let it acquire the lock next.
 //!
-//! A process that releases a lock can reacquire it every time before the attempt of a high-latency
-//! waiter arrives. A store without a queue does not tell that process about the waiter, so the
-//! waiter announces itself:
+//! A process that acquires a lock in a loop can starve a high-latency waiter: after each release,
+//! the process has the lock again before the waiter's attempt arrives. A store without a queue does
+//! not tell that process about the waiter, so the waiter announces itself:
 //!
-//! 1. A waiter that was overtaken creates a *claim*: an ordinary entry under a helper key of the
-//!    lock. Its attempts keep the claim alive, and the end of its wait releases the claim.
-//! 2. A process that repeatedly acquires the lock reads that key periodically
+//! 1. A waiter that sees the lock go to another caller creates a *claim*: an ordinary entry under a
+//!    helper key of the lock. The waiter renews the claim as long as it sends attempts, and
+//!    releases the claim when it stops waiting.
+//! 2. A process that repeatedly acquires the lock reads the helper key periodically
 //!    (`fairness/claim_check.rs`). If it finds a claim, it sends no attempt until that claim is
 //!    gone.
 //!
-//! A claim only delays attempts. Mutual exclusion does not depend on it.
+//! A claim only asks other processes to delay their attempts. Mutual exclusion does not depend on
+//! claims.
 //!
-//! A waiter without wake-ups also makes claims on Redis, PostgreSQL, MySQL and etcd, because it is
-//! outside their queues.
+//! Redis, PostgreSQL, MySQL and etcd have queues, but a waiter without wake-ups does not join them.
+//! So such a waiter uses claims to ask for the lock on these stores too.
 //!
 //! # How long a waiter waits
 //!
 //! Suppose that one other process acquires the lock in a loop, and that a round trip takes at most
-//! 800 ms. The waiter then gets the lock within 4 s, plus two holds of that process, plus six round
-//! trips. Above a latency of 30 ms, that process checks for claims less often, but at least every
-//! 10 s.
+//! 800 ms. The waiter then gets the lock within 4 s, plus twice the time for which the other
+//! process holds the lock, plus six round trips. If the other process has a latency above 30 ms,
+//! the wait can be longer: that process checks for claims less often than once a second, but at
+//! least every 10 s.
 //!
-//! The lock stays free until the waiter polls. So each claim can cost the others a second, and the
-//! claim of a dead waiter 3 s. Several overtaken waiters are served in no particular order.
+//! While other processes yield to a waiter's claim, the lock stays unused until that waiter's next
+//! attempt. So each claim can delay the other processes by a second, or by 3 s if its waiter has
+//! died. If several waiters want to make a claim, they get the lock in no particular order.
 //!
 //! # When a claim does not help
 //!
-//! - Both sides must call `acquire` on an exclusive lock. `try_acquire`, other libraries, and a
-//!   caller that has reached its time limit ignore claims. A caller with limited retries yields for
-//!   only one retry delay.
-//! - Except in the queues of MySQL and etcd, a process checks for claims only after it has held the
-//!   lock twice. So a stream of short-lived processes can starve the waiter.
+//! - Both the waiter and the process that keeps acquiring the lock must call `acquire` on an
+//!   exclusive lock. `try_acquire`, other libraries, and a caller that has reached its time limit
+//!   ignore a waiter's claim to get the lock next. A caller with limited retries yields to a claim
+//!   for only one retry delay.
+//! - A process checks for claims only after it has held the lock twice. So a stream of short-lived
+//!   processes can starve the waiter. This does not apply to processes in the queues of MySQL and
+//!   etcd, whose backends check for claims themselves.
 //! - A waiter makes no claim if it polls less than once a second, or if its key and prefix together
-//!   exceed 495 bytes. It also makes none if the store reports neither an `id` nor a fencing token
-//!   in [`Holder`].
+//!   exceed 495 bytes. It also makes no claim if the store reports neither an `id` nor a fencing
+//!   token in [`Holder`], because the waiter then cannot see that the holder changes.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -60,44 +67,49 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The ttl of a claim. A waiter that has died or is frozen delays other processes for this long, as
-/// it would in a store's queue.
+/// The ttl of a claim, the entry with which a waiter asks to get the lock next. A waiter that has
+/// died or is frozen delays other processes for this long, as it would in a store's queue.
 const TTL: Duration = Duration::from_secs(3);
 
-/// A waiter waits for a random 50 to 100 % of this time between two requests for its claim. So the
-/// request rate barely depends on latency, and all waiters have a similar chance to get the next
-/// claim.
+/// The longest delay between two requests that create or renew a waiter's claim (the entry that
+/// asks for the lock next). Each delay is a random 50 to 100 % of this value. So the request rate
+/// barely depends on latency, and competing waiters have a similar chance to create the next claim.
 const MAX_REQUEST_INTERVAL: Duration = Duration::from_millis(750);
 
-/// The longest delay between two attempts that keeps a claim alive.
+/// The longest retry delay of a waiter that has a claim (an entry that asks for the lock next). The
+/// claim is renewed only after an attempt, so it could expire during a much longer delay.
 pub(super) const MAX_CLAIMANT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The longest time between two checks while a process waits for a claim to end.
+/// The longest polling interval of a process that waits for another waiter's claim (its request to
+/// get the lock next) to be released or to expire.
 const MAX_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
-/// Identifies a grant, so that a waiter can see that the holder has changed. A store may report
-/// only one of the two values.
+/// Identifies a grant by the holder's id and its fencing token, so that a waiter can see that the
+/// holder has changed. Some stores report only the id, or only the token.
 type GrantId = (Option<NonZeroU32>, Option<FencingToken>);
 
 fn grant_id(holder: &Holder) -> GrantId {
     (holder.id, holder.fencing)
 }
 
-/// The waiter's side of a claim. Dropping it releases the claim.
+/// Decides when a waiter creates and renews its *claim*: the entry that asks other processes to let
+/// this waiter acquire the lock next. Dropping this value releases the claim.
 #[derive(Default)]
 pub(super) struct Claimant {
-    /// The grant in the waiter's last busy response, and the earliest time of the waiter's next
-    /// request for its claim.
+    /// The grant that the last busy response reported, and the earliest time at which the waiter
+    /// may send its next request to create or renew its claim.
     seen: Option<(GrantId, Deadline)>,
     /// When the waiter last saw that the store has granted the lock to another caller.
     overtaken_at: Option<Moment>,
-    /// Each message lets the [`ClaimTask`] send one request.
+    /// The channel to the [`ClaimTask`]. Each message lets that task send one request to the store.
     task: Option<watch::Sender<()>>,
 }
 
 impl Claimant {
-    /// Records that `holder` has the lock. If the waiter was overtaken, creates or renews its claim
-    /// in the background periodically. Returns whether it was overtaken.
+    /// Records that `holder` has the lock, and returns whether the waiter was overtaken, which
+    /// means that the holder has changed during the wait. For an overtaken waiter, this also
+    /// periodically makes a background task create or renew a claim, which asks other processes to
+    /// yield the lock.
     pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
         let grant = grant_id(holder);
         let now = Moment::now();
@@ -106,9 +118,10 @@ impl Claimant {
         if std::mem::replace(last, grant) != grant {
             self.overtaken_at = Some(now);
         }
-        // A candidate in an election drops its claim once the leader has not changed for a ttl: a
-        // leader may stay for months, and a claim costs a write each second. Other waiters keep
-        // their claims, or they could starve.
+        // A candidate in an election stops asking to get the lock next (it releases its claim) once
+        // the leader has not changed for a ttl. A leader may stay for months, and renewing a claim
+        // costs a write each second. All other waiters keep their claims, because they could starve
+        // without them.
         let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
         if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
             self.overtaken_at = None;
@@ -126,7 +139,8 @@ impl Claimant {
     }
 }
 
-/// Sends the requests for one waiter's claim, so that they do not delay the waiter's attempts.
+/// A background task that creates, renews and releases one waiter's claim (the entry that asks for
+/// the lock next). It is a separate task so that these requests do not delay the waiter's attempts.
 struct ClaimTask {
     call: InFlightCall,
     schedule: Arc<Schedule>,
@@ -156,13 +170,15 @@ impl ClaimTask {
         self.call.get()
     }
 
-    /// Waits for the waiter's next message. Returns `false` if the wait has ended.
+    /// Waits until the waiter tells this task to send another request. Returns `false` if the
+    /// waiter has stopped waiting for the lock, or if a shutdown has begun.
     async fn next_message(&self, waiter: &mut watch::Receiver<()>) -> bool {
         let message = self.store().unless_closed(pin!(waiter.changed())).await;
         matches!(message, Some(Ok(())))
     }
 
-    /// Tries once to create the claim. Then renews it until a renewal fails or the wait ends.
+    /// Tries once to create the claim entry. On success, renews the entry after each message from
+    /// `waiter`, until a renewal fails or the waiter stops waiting for the lock.
     async fn claim(&self, waiter: &mut watch::Receiver<()>) {
         let Ok(owner) = Owner::fresh(None) else {
             return;
@@ -193,15 +209,16 @@ impl ClaimTask {
 }
 
 impl Acquirer<'_> {
-    /// Whether this process makes claims and yields to the claims of others. It does so if some
-    /// waiters may be outside the store's queue.
+    /// Whether this process uses *claims*: entries with which a starving waiter asks other
+    /// processes to let it acquire the lock next. Claims are needed if the store has no usable
+    /// queue, or if some waiters may be outside that queue.
     pub(super) fn respects_claims(&self) -> bool {
         self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
     }
 
-    /// Waits while a waiter of another process has a claim, at most for the rest of the wait that
-    /// began at `start`. A caller with a limited number of retries waits for one retry delay at
-    /// most.
+    /// Waits while a waiter of another process has a claim, which asks to get the lock next.
+    /// Returns early at the time limit of the caller's wait, which began at `start`. If the caller
+    /// has a limited number of retries, it waits here for at most one retry delay.
     pub(super) async fn yield_to_claim(
         &self,
         head: &mut QueueHead,
@@ -218,8 +235,8 @@ impl Acquirer<'_> {
         store.check_open(self.key)
     }
 
-    /// Waits for the end of the claim that exists now. Waiting for later claims too would starve
-    /// this process.
+    /// Polls until the current claim (another waiter's request to get the lock next) is released or
+    /// expires. Does not wait for later claims, because a series of them would starve this process.
     async fn wait_for_end_of_claim(&self, head: &mut QueueHead) {
         let Some(key) = self.key.__helper("next") else {
             return head.reset_claim_timer(Duration::MAX);
@@ -239,12 +256,13 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Reads the claim under `key`. A failed request counts as no claim: the attempt that follows
-    /// reports the store's error.
+    /// Reads the claim entry under `key`, and returns its holder. Also returns `None` if the read
+    /// fails. The caller then sends its attempt, which reports the store's error.
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
         let store = Arc::clone(&self.context.store);
         let key = key.clone();
-        // This read belongs to the attempt that follows, so it does not wait for a request permit.
+        // Do not wait for a flow-control permit, because this read counts as part of the attempt
+        // that follows it.
         let timeouts = self.resolved.timeouts();
         let budget = store
             .admit_read(timeouts, timeouts.usual, Duration::ZERO)

@@ -62,7 +62,7 @@ pub(crate) struct Acquirer<'a> {
 /// The result of trying to accept a lease from the previous holder.
 enum Handoff {
     Accepted(NewLease),
-    /// The waiter cannot use the lease, and is back in the queue at its original rank.
+    /// The waiter cannot use the lease, and is back at its original position in the wait queue.
     Requeued(Entered),
 }
 
@@ -75,7 +75,8 @@ enum NextStep {
 }
 
 impl<'a> Acquirer<'a> {
-    /// Checks everything that can be checked without I/O.
+    /// Creates an acquirer. Fails if the options are invalid, if the store does not support
+    /// `at_most` holders, or if a shutdown has begun. Sends no request.
     pub(crate) fn new(
         context: &'a Arc<Context>,
         key: &'a LockKey,
@@ -97,7 +98,7 @@ impl<'a> Acquirer<'a> {
         })
     }
 
-    /// Describes which keys the text of an error may contain, and whether the log may show them.
+    /// Tells the logger whether it must hide this lock's key when it logs the text of an error.
     fn keys_in_logs(&self) -> Keys<'a> {
         Keys::of(self.key, self.resolved.names_key())
     }
@@ -114,8 +115,8 @@ impl<'a> Acquirer<'a> {
             .await
     }
 
-    /// Tries once, for a caller that waits for a set of locks and does its own retries. On a slow
-    /// store, the attempt gets the extended timeout.
+    /// Tries once, for a caller that waits for a set of locks and does its own retries. While the
+    /// store is slow, the attempt gets a longer timeout than usual.
     pub(crate) async fn try_in_batch(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_once(Purpose::Batch, start))
             .await
@@ -147,7 +148,8 @@ impl<'a> Acquirer<'a> {
     }
 
     async fn take_over(&self, from: &Owner, start: Moment) -> Result<NewLease, LockError> {
-        // Bypass the wait queue, because only the ticket can take over this entry.
+        // Bypass the wait queue. The entry is being handed over, and only this caller has the
+        // ticket for it, so it does not compete with the waiters.
         let result = self
             .attempt(None, Purpose::TakeOver(from.clone()), start)
             .await;
@@ -168,8 +170,9 @@ impl<'a> Acquirer<'a> {
         })
     }
 
-    /// The fast path of a wait: sends the first attempt directly if the caller becomes the queue
-    /// head. Everything else happens in [`retry_until_granted`](Self::retry_until_granted).
+    /// Waits for the lock. This function is the fast path: if the caller immediately becomes the
+    /// queue head, it sends the first attempt. Queueing and retries happen in
+    /// [`retry_until_granted`](Self::retry_until_granted).
     async fn attempt_until_granted(&self, start: Moment) -> Result<NewLease, LockError> {
         let timeout = self.resolved.op_timeout();
         let queues = &self.context.queues;
@@ -210,8 +213,9 @@ impl<'a> Acquirer<'a> {
         boxed(self.retry_until_granted(start, next)).await
     }
 
-    /// The retry loop. Each iteration takes one step: it sleeps after a failed attempt, or waits
-    /// for the head position and then accepts a hand-off, yields to a claim, or sends an attempt.
+    /// The retry loop. After a failed attempt, an iteration sleeps. Any other iteration waits until
+    /// the caller is the queue head. It then accepts a hand-off, lets a starving waiter of another
+    /// process go first (see `claim.rs`), or sends an attempt.
     async fn retry_until_granted(
         &self,
         start: Moment,
@@ -267,8 +271,8 @@ impl<'a> Acquirer<'a> {
             let now = Moment::now();
             let timeout = self.resolved.op_timeout();
             ready_at = Some(now);
-            // If this task ran late, another waiter may have taken over the head position. The task
-            // then returns to the queue at its original rank.
+            // If this task was polled late, another waiter may have replaced it as the queue head.
+            // In that case, the task returns to its original position in the wait queue.
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
             } else {
@@ -285,8 +289,9 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // The previous holder checked the hand-off limits only for the waiter that got the
-            // offer. A waiter that took over the offer must check its own limits.
+            // The previous holder checked the `LocalHandoff` limits only for the waiter to which it
+            // offered the lease. If that waiter did not accept and this caller got the lease
+            // instead, this caller's limits must still be checked.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -295,7 +300,8 @@ impl<'a> Acquirer<'a> {
             lease.accept(&self.schedule, self.key, self.resolved, self.linger(), now)
         });
         let Some((call, lease)) = accepted else {
-            // Requeuing drops the head, which gives the lease back to be offered again or released.
+            // `requeue` drops `head`, which gives up the lease. The lease is then offered to
+            // another waiter, or released.
             return Ok(Handoff::Requeued(head.requeue(timeout, requirements)));
         };
         head.lease = None;
@@ -303,7 +309,8 @@ impl<'a> Acquirer<'a> {
         lease.activate(&call, Some(head), now);
         drop(call);
         let new_lease = NewLease::new(Arc::clone(&lease));
-        // After a shutdown has started, the lease was released or is about to be.
+        // Fail if a shutdown has begun, because the shutdown has released this lease or is about to
+        // release it.
         self.context.store.check_open(self.key)?;
         if lease.has_usual_validity(&now) {
             return Ok(Handoff::Accepted(new_lease));
@@ -312,8 +319,9 @@ impl<'a> Acquirer<'a> {
         if is_renewed && lease.validity_left(&Moment::now()) >= self.resolved.min_validity() {
             return Ok(Handoff::Accepted(new_lease));
         }
-        // The renewal failed or left too little time, but a new attempt may succeed. Re-enter the
-        // queue before the release wakes the next waiter, so that the caller keeps its rank.
+        // The renewal failed or left too little time, so release the lease and try for a new grant.
+        // Re-enter the wait queue first: the release wakes the next waiter, which would otherwise
+        // get ahead of this caller.
         let queues = &self.context.queues;
         let entered = queues.reenter(self.key, rank, timeout, self.requirements());
         lease.release_on(&self.schedule, LossReason::Released);
@@ -325,10 +333,12 @@ impl<'a> Acquirer<'a> {
         self.at_most != 1
     }
 
-    /// How long a contended lease of this caller may linger after its release.
+    /// How long this caller's lease may *linger* if the lock is contended: keep its entry after the
+    /// guard is released, so that the next caller in this process can get a hand-off.
     fn linger(&self) -> Duration {
-        // Lingering needs a backend that works on every runtime. Otherwise a lingering lease could
-        // not be released when its runtime shuts down.
+        // Keep an entry after its guard's release only if the backend works on any tokio runtime.
+        // With other backends, the entry could not be released once the holder's runtime has shut
+        // down.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()
@@ -348,7 +358,8 @@ impl<'a> Acquirer<'a> {
     }
 }
 
-/// Reports the outcome of an acquisition, even if its future is dropped.
+/// Reports the outcome of an acquisition to telemetry. If the acquisition's future is dropped,
+/// reports a cancellation.
 struct OutcomeReporter<'a> {
     losses: &'a LossLog,
     key: &'a LockKey,
@@ -366,7 +377,7 @@ impl<'a> OutcomeReporter<'a> {
         }
     }
 
-    /// Reports `result`, and returns it.
+    /// Reports `result` to telemetry, and returns it unchanged.
     fn finish(mut self, result: Result<NewLease, LockError>) -> Result<NewLease, LockError> {
         self.is_reported = true;
         telemetry::acquired(self.key, self.start, &result);

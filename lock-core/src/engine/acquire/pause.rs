@@ -1,7 +1,8 @@
 //! Computes the queue head's delay before its next attempt.
 //!
-//! The options, the store and the holder's entry each suggest a time, and the earliest one wins.
-//! The computation needs no clock and no I/O, so it is tested with a table of cases.
+//! The delay is the shortest of several candidates, such as the caller's retry delay, the time that
+//! the store advises, and the time until the holder's entry expires. The computation needs no clock
+//! and no I/O, so it is tested with a table of cases.
 
 use std::time::Duration;
 
@@ -9,13 +10,14 @@ use super::claim::MAX_CLAIMANT_PAUSE;
 use crate::policy::{MIN_DELAY, ResolvedOptions, validity};
 use crate::runtime::duration::divide;
 
-/// The longest time for which the store may park an attempt. It is short, because a process that
-/// freezes during this time may be granted the lock, and block it for a whole ttl.
+/// The longest time for which the store may hold back its response to an attempt, while it waits
+/// for the lock to become free. It is short, because a process that freezes during this time may
+/// still be granted the lock, and would block it for a whole ttl.
 const MAX_PARKING: Duration = Duration::from_millis(50);
 
-/// How long the store may *park* an attempt: hold back its response, and grant the lock as soon as
-/// it is free. The time leaves room for two round trips, so that parking causes neither a timeout
-/// nor a late grant.
+/// Returns how long the store may *park* an attempt: hold back its response, and grant the lock as
+/// soon as it is free. The result leaves time for two round trips, so that a parked attempt neither
+/// times out nor is granted with too little of its ttl left.
 pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> Duration {
     let until_late = validity(options.ttl()).saturating_sub(options.min_validity());
     let share = divide(options.op_timeout().min(until_late), 4);
@@ -28,13 +30,13 @@ pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> D
 /// The event that ends a delay, unless a wake-up comes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WakeReason {
-    /// The time limit of the wait.
+    /// The caller's time limit for acquiring the lock is reached.
     TimeLimit,
-    /// The delay of the retry policy.
+    /// The delay that the retry policy asked for has passed.
     RetryDelay,
     /// The holder's entry should have expired.
     Expiry,
-    /// A regular check, in case a wake-up was lost.
+    /// It is time for a periodic attempt, which is sent in case a wake-up was lost.
     Recheck,
 }
 
@@ -45,8 +47,9 @@ pub(super) struct Situation {
     pub(super) backoff: Duration,
     /// The store's preferred polling interval, which replaces the default delay.
     pub(super) preferred: Option<Duration>,
-    /// Whether the waiter has a claim, which makes other processes yield the lock to it. The
-    /// waiter's attempts keep the claim alive.
+    /// Whether the waiter has a *claim*: an entry that asks other processes to let it acquire the
+    /// lock next. The claim is renewed only after an attempt, so the waiter must not sleep for
+    /// long.
     pub(super) has_claim: bool,
     pub(super) has_wakeups: bool,
     /// The time after which the store advises to try again.
@@ -58,7 +61,8 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    /// Returns the delay and its reason. `regular` is the delay that the caller's options ask for.
+    /// Returns the delay before the next attempt, and the event that ends it. `regular` and
+    /// `reason` are the delay and the event that follow from the caller's options alone.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

@@ -1,6 +1,6 @@
-//! A caller that tries once. It does not wait for a holder, but it does wait for a pending release
-//! of its own process. Otherwise a `try_acquire` right after dropping a guard would find the lock
-//! busy.
+//! Acquisition with a single attempt, as in `try_acquire`. The caller does not wait for a holder,
+//! but it does wait for a release of the lock that its own process has in flight. Without that
+//! wait, a `try_acquire` right after dropping a guard would find the lock busy.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -15,12 +15,13 @@ use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, LockError};
 
-/// How the wait queue admits a caller that tries once.
+/// The result of entering the wait queue, for a caller that sends only one attempt.
 pub(super) enum Admission {
-    /// The caller may send an attempt as this queue head. The attempt's validity counts from the
-    /// given time.
+    /// The caller is the queue head, and may send its attempt. If the lock is granted, the holder's
+    /// deadline is computed from the given time.
     Attempt(QueueHead, Moment),
-    /// The caller has received a lingering lease.
+    /// The caller needs no attempt, because the previous holder in this process has handed off its
+    /// lease.
     Accepted(NewLease),
 }
 
@@ -39,8 +40,9 @@ impl Acquirer<'_> {
         result.map_err(|failed| failed.failure.into_error(self.key))
     }
 
-    /// Becomes the queue head for a single attempt, or takes a lease that lingers. If this process
-    /// has just released the lock, first waits at most one operation timeout for that release.
+    /// Makes the caller the queue head for a single attempt, or accepts a hand-off of a lease that
+    /// the previous holder kept after its release. If this process has a release of the lock in
+    /// flight, first waits for that release, for at most one operation timeout.
     pub(super) async fn enter_once(&self, start: Moment) -> Result<Admission, AttemptFailure> {
         let mut now = start;
         let timeout = self.resolved.op_timeout();
@@ -70,8 +72,9 @@ impl Acquirer<'_> {
     }
 
     /// Waits at most `limit` for the store to respond to the previous holder's release, because the
-    /// lock is busy until then. If the holder's lease is lingering, the caller's arrival triggers
-    /// that release, or a hand-off.
+    /// lock is busy until then. The previous holder may have postponed its release to allow a
+    /// hand-off (`with_linger`). In that case, the caller's arrival triggers the hand-off or the
+    /// release.
     async fn enter_after_release(
         &self,
         start: Moment,
@@ -81,8 +84,9 @@ impl Acquirer<'_> {
         let timeout = self.resolved.op_timeout();
         let mut requirements = self.requirements();
         if self.linger().is_zero() {
-            // A hand-off to a single attempt overtakes the waiters of other processes. So allow it
-            // only if the caller has enabled lingering with `with_linger`.
+            // A hand-off would let this caller, which tries only once, get ahead of the waiters of
+            // other processes. So allow a hand-off only if the caller has opted in with
+            // `with_linger`.
             requirements.handoff = LocalHandoff::never();
         }
         let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
@@ -96,8 +100,9 @@ impl Acquirer<'_> {
             let left = limit.saturating_sub(start.until(&now));
             let offered = timer::timeout(left, pin!(waiter.offered())).await;
             if offered.is_none() && was_requeued {
-                // The caller could not use the offered lease, and is waiting for its release.
-                // Nobody is known to hold the lock, so do not report it as busy.
+                // The caller could not use the lease that it was offered, and the store has not
+                // responded to the release of that lease in time. Nobody is known to hold the lock,
+                // so report a timeout and not a busy lock.
                 let error = BackendError::no_answer("release", limit);
                 return Err(AttemptFailure::Error(LockError::from_backend(
                     self.key, error,

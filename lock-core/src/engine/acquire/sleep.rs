@@ -3,10 +3,11 @@
 //! - the release that cleans up after its last attempt, if that attempt may have left an entry,
 //! - a subscription to wake-ups,
 //! - a wake-up, or the end of its retry delay,
-//! - a request permit.
+//! - a flow-control permit, which a request to a slow store needs.
 //!
-//! `wait.rs` decides which of these are needed. No wait here lasts beyond the caller's time limit.
-//! Each begins with a heartbeat, so that the waiters behind the head do not take over its position.
+//! `wait.rs` decides which of these waits are needed. None of them lasts beyond the caller's time
+//! limit. Before each wait, the head tells its wait queue how long the wait can take (a
+//! *heartbeat*), so that the other waiters do not consider the head stalled and replace it.
 
 use std::future::pending;
 use std::pin::pin;
@@ -32,17 +33,19 @@ use crate::telemetry;
 use crate::telemetry::cause::Keys;
 use crate::types::error::LockError;
 
-/// The delay before a failed subscription is retried. Each retry can hold up the waiter's attempts.
+/// The delay before a failed subscription to wake-ups is retried. It is long, because each try to
+/// subscribe can delay the waiter's next attempt.
 const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
 
-/// A queue head between two attempts.
+/// The state of a queue head while it waits between two attempts.
 pub(super) struct Sleeper<'a> {
     acquirer: &'a Acquirer<'a>,
     head: QueueHead,
     /// When the last attempt finished.
     since: Moment,
     end_of_wait: Deadline,
-    /// Whether the next request needs a permit from the client's flow-control window.
+    /// Whether the next request must wait for a flow-control permit, because the last attempt was
+    /// slow.
     needs_permit: bool,
     permit: Option<RequestPermit>,
 }
@@ -72,7 +75,8 @@ impl<'a> Sleeper<'a> {
         }
     }
 
-    /// Returns the head, and the permit for its next attempt.
+    /// Returns the queue head, and the flow-control permit for its next attempt if it has obtained
+    /// one.
     pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
         (self.head, self.permit)
     }
@@ -85,15 +89,15 @@ impl<'a> Sleeper<'a> {
         self.session().is_queued
     }
 
-    /// Waits at most one timeout for the first release of a failed attempt that may have created an
-    /// entry.
+    /// Waits for the release that cleans up after a failed attempt, which may have created an
+    /// entry. Waits for at most one request timeout, and does not wait for retries of that release.
     pub(super) async fn wait_for_release(&mut self, released: oneshot::Receiver<()>) {
         timer::timeout(self.begin_request(), released).await;
     }
 
-    /// Subscribes to wake-ups, unless that was tried already for this place in the store's queue.
-    /// Returns whether a new subscription is active. An attempt that follows immediately uses the
-    /// same request permit.
+    /// Subscribes to wake-ups, unless the waiter has already tried to subscribe for its current
+    /// place in the store's queue. Returns whether a new subscription is active. If subscribing
+    /// needed a flow-control permit, an attempt that follows immediately reuses that permit.
     pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
         if !self.store().has_wakeups() {
             return Ok(false);
@@ -104,12 +108,13 @@ impl<'a> Sleeper<'a> {
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
         match &session.subscription {
             Subscription::NotTried => {}
-            // After a failed subscription, wait for all of `RESUBSCRIBE_AFTER`, even if the
-            // waiter's place in the store's queue has changed. The reason is that a subscription
-            // that hangs holds up the waiter.
+            // Retry a failed subscription only after `RESUBSCRIBE_AFTER`, even if the waiter's
+            // place in the store's queue has changed. Each try can hang, and would then delay the
+            // waiter's next attempt.
             Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
-            // A store that returns a new place in its queue for each attempt must not cause a busy
-            // loop.
+            // The waiter has a new place in the store's queue, so it subscribes again and then
+            // retries immediately. Wait briefly first, so that a store that returns a new place for
+            // each attempt cannot cause a busy loop.
             Subscription::Active(_, tried) if *tried != place => min_delay(since).await,
             _ => return Ok(false),
         }
@@ -137,14 +142,14 @@ impl<'a> Sleeper<'a> {
             // Without wake-ups, the waiter polls according to its retry policy.
             Subscription::Failed(Moment::now())
         });
-        // If subscribing takes a long time, for example because its login hangs, it continues in a
-        // task while the waiter polls. On a slow store, the waiter keeps waiting instead, because
-        // polling would add load.
+        // If subscribing takes a long time, for example because the login of its connection hangs,
+        // it continues in a background task while the waiter polls the lock. On a slow store, the
+        // waiter keeps waiting for the subscription instead, because polling would add load.
         let poll_after = if self.needs_permit {
             Duration::MAX
         } else {
-            // Allow for the round trips of a login, so that a waiter with high latency is
-            // subscribed before its next attempt.
+            // Subscribing may need a new connection. Add time for the round trips of its login, so
+            // that even a waiter with high latency is subscribed before its next attempt.
             let login = self.session().round_trip.saturating_mul(8);
             divide(self.acquirer.resolved.op_timeout(), 4).saturating_add(login)
         };
@@ -154,9 +159,9 @@ impl<'a> Sleeper<'a> {
         Ok(self.has_wakeups())
     }
 
-    /// Sleeps for `pause`, and then waits for a request permit if the head needs one. If `listens`
-    /// is set, a wake-up ends both waits: the lock is probably free, and the store may be reserving
-    /// it for this waiter.
+    /// Sleeps for `pause`, and then waits for a flow-control permit if the queue head needs one. If
+    /// `listens` is set, a wake-up ends both the sleep and the wait for the permit, because the
+    /// lock is probably free, and the store may be reserving it for this waiter.
     ///
     /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the attempt after the
     /// previous wake-up failed.
@@ -174,7 +179,8 @@ impl<'a> Sleeper<'a> {
             return Ok(false);
         }
         if had_spurious_wakeup {
-            // A store that sends wake-ups continuously must not cause a busy loop.
+            // The previous wake-up did not lead to a grant. Wait briefly, so that a store that
+            // sends wake-ups continuously cannot cause a busy loop.
             min_delay(self.since).await;
         }
         let time = parking_time(&self.acquirer.resolved, self.session().round_trip);
@@ -182,9 +188,9 @@ impl<'a> Sleeper<'a> {
         Ok(true)
     }
 
-    /// Waits for a request permit if the head needs one. Returns whether a wake-up came first. At
-    /// the caller's time limit, the head continues without a permit, because every wait ends with
-    /// an attempt.
+    /// Waits for a flow-control permit if the queue head needs one. Returns whether a wake-up
+    /// arrived before the permit. At the caller's time limit, the head continues without a permit,
+    /// because it always sends a last attempt before it gives up.
     async fn wait_for_permit(&mut self, listens: bool) -> Result<bool, LockError> {
         if !self.needs_permit {
             return Ok(false);
@@ -230,8 +236,8 @@ impl<'a> Sleeper<'a> {
         })
     }
 
-    /// Returns the timeout of a request that begins now, and extends the head's heartbeat to cover
-    /// it.
+    /// Returns the timeout of a request that begins now. Also announces that timeout to the wait
+    /// queue, so that no other waiter replaces the head while the request runs.
     fn begin_request(&self) -> Duration {
         let timeout = self
             .store()

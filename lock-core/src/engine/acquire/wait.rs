@@ -33,8 +33,9 @@ const RECHECK_JITTER: f64 = 0.25;
 /// The maximum delay between attempts when the holder's entry should already have expired.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// If the store prefers its own polling interval, that interval grows to this fraction of the time
-/// waited so far. It stops growing when the wait has lasted one ttl.
+/// Some stores declare a preferred polling interval. During a long wait, the waiter lengthens that
+/// interval to this fraction of the time waited so far. The interval stops growing when the wait
+/// has lasted one ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
 /// The longest wait that counts as [`WaitKind::Short`].
@@ -56,18 +57,18 @@ pub(super) struct RetryLoop<'a> {
     start: Moment,
     time_limit: Option<Duration>,
     delays: Delays,
-    /// When the policy allows the next attempt, counted from `start`. `None` while no retry delay
-    /// is in progress.
+    /// When the retry policy allows the next attempt, as the time since `start`. `None` while no
+    /// retry delay is in progress.
     next_retry: Option<Duration>,
     /// The minimum delay while waiting for the holder's entry to expire. It doubles each time that
     /// the entry outlives its reported expiry, which prevents a busy loop.
     expiry_pause: Duration,
-    /// Whether the last attempt followed a wake-up. If the loop continues, that wake-up was
-    /// spurious.
+    /// Whether the last attempt was triggered by a wake-up. The flag is read only after that
+    /// attempt has failed, so `true` means that the wake-up was spurious.
     had_spurious_wakeup: bool,
     claimant: Claimant,
     refusal: Refusal,
-    /// The request permit for the next attempt.
+    /// The flow-control permit for the next attempt, if the caller had to obtain one.
     pub(super) permit: Option<RequestPermit>,
     pub(super) outage: Retrying<'a>,
 }
@@ -95,8 +96,9 @@ impl<'a> RetryLoop<'a> {
         &mut self,
         waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
-        // Release any claim that this caller made earlier, while it was the queue head. A queued
-        // waiter sends no attempts, so its claim would only block other processes.
+        // If this caller was the queue head before, it may still have a claim: an entry that asks
+        // other processes to let it acquire the lock next. Release that claim. A queued waiter
+        // sends no attempts, so its claim would only block the other processes.
         self.claimant = Claimant::default();
         let head = self.wait_for_position(waiter).await?;
         let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
@@ -115,8 +117,10 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // A waiter may take over from a head that polls much more slowly than the waiter would.
-        // That does not apply if this waiter would itself poll at the store's preferred interval.
+        // A waiter may replace a queue head whose retry delay is much longer than its own
+        // `longest_delay`. Disable that rule if this waiter has the default delay and the store
+        // prefers its own polling interval, because as the head, this waiter would poll at the
+        // store's interval.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -126,8 +130,9 @@ impl<'a> RetryLoop<'a> {
                 QueueCheck::CheckAgainIn(pause) => pause,
             };
             if retry.is_counted() {
-                // The policy limits the number of attempts. A queued waiter sends none, so each
-                // delay that passes counts as an attempt that found the lock busy.
+                // The retry policy limits the number of attempts, but a queued waiter sends no
+                // attempts. So count each retry delay that passes as an attempt that found the lock
+                // busy.
                 let Some(next_retry) = self.next_retry() else {
                     return self.give_up_in_queue(&waiter);
                 };
@@ -151,13 +156,14 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Returns the error for a waiter that gives up in the queue. If a shared lock may still have
-    /// room for the waiter, returns a detached head for one last attempt instead.
+    /// Returns the error for a waiter that gives up before it became the queue head. As an
+    /// exception, a waiter for a shared lock that may still have room gets one last attempt. It
+    /// receives a `QueueHead` that belongs to no wait queue, with which it can send that attempt.
     fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
         let head = waiter.pass_group();
         head.ok_or_else(|| match waiter.last_failure() {
-            // No holder was seen, so the lock may be free. Report the slow store instead of a busy
-            // lock.
+            // No response of the store has named a holder, so the lock may be free. Report that the
+            // store is slow, and not that the lock is busy.
             AttemptFailure::Busy { holder, .. }
                 if holder == Holder::new() && self.store().is_slow() =>
             {
@@ -169,8 +175,8 @@ impl<'a> RetryLoop<'a> {
         })
     }
 
-    /// Waits after a failed attempt until it is time for the next one, or gives up. Returns the
-    /// queue head of the attempt.
+    /// Waits after a failed attempt until it is time for the next attempt, and returns the
+    /// `QueueHead` from `failed` for it. Fails if the caller must give up.
     pub(super) async fn wait_for_retry(
         &mut self,
         failed: FailedAttempt,
@@ -198,8 +204,8 @@ impl<'a> RetryLoop<'a> {
         );
         let mut sleeper = Sleeper::new(self.acquirer, head, self.time_left(), is_slow);
         if let Some(released) = released {
-            // If the last attempt created an entry, the next one would find the lock busy. Wait for
-            // its release first.
+            // The failed attempt may have created an entry, which would make the next attempt find
+            // the lock busy. So first wait for the release of that entry.
             sleeper.wait_for_release(released).await;
         }
         let is_busy = matches!(failure, AttemptFailure::Busy { .. });
@@ -240,7 +246,8 @@ impl<'a> RetryLoop<'a> {
         if let AttemptFailure::Busy { holder, .. } = failure {
             situation.has_claim = !is_queued && self.claim_turn(holder, situation.has_wakeups);
             situation.preferred = self.preferred_pause(reason);
-            // The store may have rounded the remaining time down.
+            // Add a small margin, because the store may have rounded the entry's remaining time
+            // down.
             let expiry = holder.remaining.map(|left| left.saturating_add(MIN_DELAY));
             situation.expiry = expiry.map(|expiry| expiry.max(self.expiry_pause));
         }
@@ -269,8 +276,8 @@ impl<'a> RetryLoop<'a> {
         Some((delay, WakeReason::RetryDelay))
     }
 
-    /// Updates the retry state after a delay. An attempt follows every delay, even the one that
-    /// ends the wait, because the lock may have become free meanwhile.
+    /// Updates the retry state after a delay. Every delay is followed by an attempt, even a delay
+    /// that ended at the caller's time limit, because the lock may have become free meanwhile.
     fn end_pause(&mut self, woken: bool, reason: WakeReason) {
         self.had_spurious_wakeup = woken;
         match reason {
@@ -283,9 +290,11 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Reports to the outage log whether the store works, after an attempt that will be retried.
+    /// Tells the logger of store outages whether a failed attempt got an error or a busy response.
+    /// Called only for an attempt that will be retried.
     fn report(&mut self, failure: &AttemptFailure) {
-        // Only long waits log errors. A short wait soon returns the error to its caller.
+        // Log an error only if the caller may wait for a long time. A caller with a short time
+        // limit soon gets the error as its result.
         let is_long = self.acquirer.wait_kind() != WaitKind::Short;
         match failure {
             AttemptFailure::Error(error) if is_long => {
@@ -296,12 +305,13 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// After a busy response, makes a claim (see `claim.rs`) if the caller is outside the store's
-    /// queue and other processes have overtaken it. Returns whether the caller was overtaken.
+    /// Called after a busy response. If the caller is outside the store's queue and other processes
+    /// have overtaken it, asks them to let it acquire the lock next (a *claim*, see `claim.rs`).
+    /// Returns whether the caller makes such a claim.
     fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
         let acquirer = self.acquirer;
-        // A waiter that polls slowly must not claim the lock, which would stay unused while it
-        // sleeps.
+        // A waiter that polls slowly must not ask other processes to yield the lock to it, because
+        // the lock would stay unused until its next attempt.
         let delay = acquirer.options.retry().longest_delay();
         let is_prompt = has_wakeups || delay.is_some_and(|delay| delay <= MAX_CLAIMANT_PAUSE);
         let is_queued = has_wakeups && acquirer.context.queues.is_in_order();
@@ -337,8 +347,8 @@ impl<'a> RetryLoop<'a> {
         failure.into_timeout(self.key(), self.start.elapsed())
     }
 
-    /// When the policy allows the next attempt, counted from the start of the wait; `None` when it
-    /// gives up.
+    /// Returns when the retry policy allows the next attempt, as the time since the start of the
+    /// wait. Returns `None` if the policy allows no more retries.
     fn next_retry(&mut self) -> Option<Duration> {
         if self.next_retry.is_none() {
             let delay = self.delays.next()?;
@@ -350,8 +360,9 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    /// The store's preferred polling interval. Returns `None` if the caller has configured its own
-    /// interval: the recheck interval if `reason` is `Recheck`, and the retry delay otherwise.
+    /// Returns the polling interval that the store prefers, if it has one. Returns `None` if the
+    /// caller has configured its own interval, which takes precedence. The option that counts is
+    /// the recheck interval if `reason` is `Recheck`, and the retry delay for any other `reason`.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

@@ -1,8 +1,9 @@
 //! The owners of attempts that the store may still apply.
 //!
-//! After an attempt got no response, a release that finds no entry proves nothing: the attempt's
-//! write may be stalled in the store, and create the entry later. This list remembers such owners.
-//! If a later attempt finds one of them holding the lock, it releases that entry.
+//! If an attempt got no response, its write may be stalled in the store. It can then create its
+//! entry even after a release has found no entry to remove. This list remembers the owners of such
+//! attempts. If a later attempt finds that one of these owners holds the lock, it releases that
+//! owner's entry.
 
 use std::collections::VecDeque;
 use std::num::NonZeroU32;
@@ -36,7 +37,7 @@ impl AbandonedAttempts {
         self.attempts().iter().any(|(_, known, _)| known == owner)
     }
 
-    /// Returns the owners of the abandoned attempts for `key`.
+    /// Returns the owners of the attempts for `key` that this list remembers.
     #[cfg(feature = "calendar")]
     pub(crate) fn owners_of(&self, key: &LockKey) -> Vec<Owner> {
         let attempts = self.attempts();
@@ -49,7 +50,8 @@ impl AbandonedAttempts {
         self.attempts().retain(|(_, known, _)| known != owner);
     }
 
-    /// Removes and returns the owner of the abandoned attempt that holds `key`, if there is one.
+    /// If `holder` is one of the attempts for `key` that this list remembers, removes that attempt
+    /// from the list and returns its owner.
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
         let wanted = holder.id?;
         let mut attempts = self.attempts();

@@ -52,8 +52,9 @@ use slowness::Slowness;
 use window::Window;
 pub(crate) use window::{RequestPermit, needs_permit};
 
-/// How long a shutdown waits for the waiters that it has woken to leave the store's queue. The wait
-/// needs a limit, because the application may never poll their futures again.
+/// A shutdown wakes all waiters, so that they leave the store's queue. This is how long it waits
+/// for them to do so. The limit is needed because the application may never poll their futures
+/// again.
 const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
 
 /// A guard for an operation that a shutdown must wait for. `C` is a reference to the
@@ -68,14 +69,16 @@ pub(crate) struct StoreClient {
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
-    /// The releases in flight that no wait queue tracks. Each one releases either a lock whose
-    /// lease has no head position, or a place in the store's queue.
+    /// The requests in flight that a `try_acquire` must wait for, and that no wait queue knows
+    /// about. Each one either releases a lease that is not attached to a wait queue, or gives up a
+    /// waiter's place in the store's queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
     window: Window,
-    /// Counts the job bodies that are being polled, or have just returned. A shutdown closes this
-    /// counter first.
+    /// Counts the scheduled jobs whose future is being polled right now, or has just completed. A
+    /// shutdown stops new polls and waits for this count before it releases any lock, so that no
+    /// job succeeds after its lock was released.
     pub(crate) job_polls: Arc<InFlight>,
     /// Counts the tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
@@ -84,8 +87,9 @@ pub(crate) struct StoreClient {
     /// The number of successful job runs whose *note* is missing, or would expire too early. A note
     /// is the entry in the store that records the state of a run.
     pub(crate) unrecorded_jobs: AtomicUsize,
-    /// The start notes that this process has withdrawn, because their jobs did not start. The store
-    /// may still have these entries, but they do not count as the run of a period.
+    /// The entries that this process wrote to record the start of a scheduled job, and then
+    /// withdrew because the job did not start. The store may still have these entries, but they
+    /// must not be taken as proof that the job has run in its period.
     #[cfg(feature = "calendar")]
     pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,
@@ -139,8 +143,8 @@ impl StoreClient {
         }
     }
 
-    /// Waits for a permit from the window, for a caller that [needs one](needs_permit). Returns
-    /// `None` if the caller must continue without a permit, for example after a shutdown.
+    /// Waits for a flow-control permit, for a caller that [needs one](needs_permit). Returns `None`
+    /// if the caller must continue without a permit, for example after a shutdown has begun.
     pub(crate) async fn request_permit(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.unless_closed(pin!(self.window.enter(timeouts)))
             .await?
@@ -151,7 +155,8 @@ impl StoreClient {
         InFlightCall::new(self)
     }
 
-    /// Like [`call`](Self::call), for background tasks.
+    /// Like [`call`](Self::call), but the guard owns an `Arc` of the client, so that a background
+    /// task can keep it.
     pub(crate) fn owned_call(self: &Arc<Self>) -> InFlightCall {
         InFlightCall::new(Arc::clone(self))
     }
@@ -162,8 +167,8 @@ impl StoreClient {
         self.backend_idle().await;
     }
 
-    /// Rejects new requests from now on, and runs `release_scheduled`, which releases the leases in
-    /// the schedules.
+    /// Begins a shutdown: rejects new attempts from now on, and then runs `release_scheduled`,
+    /// which must release all leases that this client's callers hold.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.in_flight.close(release_scheduled);
     }
@@ -196,8 +201,8 @@ impl StoreClient {
         Ok(())
     }
 
-    /// Fails if the store can renew an entry only with its original ttl. `call` names the method
-    /// that needs another ttl, for the error message.
+    /// Fails if the store can renew an entry only with the ttl that it was created with. `call` is
+    /// the name of the public method that needs a different ttl, and appears in the error message.
     pub(crate) fn check_any_ttl(&self, key: &LockKey, call: &str) -> Result<(), LockError> {
         if self.capabilities.any_ttl {
             return Ok(());
@@ -253,8 +258,8 @@ impl StoreClient {
     ) -> Result<Released, LockError> {
         Ok(match outcome.into_result(key)? {
             Ownership::Held => Released::Released,
-            // The store's client library may have sent the release twice, and the first copy may
-            // have removed the entry.
+            // Count a missing entry as released: the store's client library may have sent the
+            // release twice, and the first copy may have removed the entry.
             Ownership::Absent if self.capabilities.resends => Released::Released,
             Ownership::Absent => Released::Expired,
             Ownership::Taken => Released::TakenOver,

@@ -1,4 +1,4 @@
-//! The three ways in which a request can end.
+//! The outcome of a request: it got a response, it was not applied, or its effect is unknown.
 //!
 //! The engine must distinguish two kinds of failure. If a request was not applied, the store is
 //! unchanged. If its outcome is unknown, the store may have applied it, or may still apply it at
@@ -20,8 +20,9 @@ pub(crate) enum Outcome<T> {
 }
 
 impl<T> Outcome<T> {
-    /// Classifies the result of a backend. If its client `resends` requests, an error describes
-    /// only the last copy, and an earlier copy may have been applied.
+    /// Classifies the result of a backend call. `resends` says that the store's client library may
+    /// send a request more than once. In that case every error is an unknown outcome, because the
+    /// error describes only the last copy, and an earlier copy may have been applied.
     pub(super) fn of(result: Result<T, BackendError>, resends: bool) -> Self {
         match result {
             Ok(response) => Self::Answered(response),

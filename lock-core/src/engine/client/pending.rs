@@ -1,8 +1,10 @@
-//! Tracks the releases in flight, both of locks and of places in the store's queue.
+//! Tracks the requests in flight that release a lock, or that give up a waiter's place in the
+//! store's queue.
 //!
-//! A single attempt (`try_acquire`) first waits for the pending releases of its key. Otherwise a
-//! call right after dropping a guard would find the lock still held by that guard. Likewise, a call
-//! right after a cancelled wait would queue behind that wait's place.
+//! `try_acquire` first waits for these requests for its key. Without that wait, a `try_acquire`
+//! right after dropping a guard would find the lock still held by that guard. Likewise, a
+//! `try_acquire` right after a cancelled `acquire` would find the cancelled waiter still ahead of
+//! it in the store's queue.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;
@@ -20,7 +22,7 @@ use crate::types::key::{KeyHash, LockKey};
 #[derive(Default)]
 pub(crate) struct PendingReleases {
     in_flight: Mutex<ReleasesByKey>,
-    /// The number of keys in `in_flight`. While it is zero, a check skips the mutex.
+    /// The number of keys in `in_flight`. While it is zero, `is_pending` need not lock the mutex.
     keys: AtomicUsize,
     answered: Notify,
 }
@@ -60,8 +62,8 @@ impl PendingReleases {
     }
 
     /// Waits at most `limit` for the releases of `key` that are in flight now. Releases that take
-    /// longer are forgotten, so that later callers do not wait for them too: their futures may
-    /// never be polled again.
+    /// longer are no longer tracked, so that later callers do not wait for them too. The
+    /// application may have stopped polling such a release, so it may never finish.
     pub(crate) async fn answered(&self, key: &LockKey, limit: Duration) {
         let last = self.in_flight().last;
         let all_answered = pin!(async {

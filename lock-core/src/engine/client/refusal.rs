@@ -1,9 +1,9 @@
 //! Decides how long a waiting caller retries after errors that are classified as permanent.
 //!
 //! A store that has accepted a client before may reject it briefly, for example during a restart or
-//! the rotation of a password or role. Such an error must not stop a candidate that has been
-//! running for months. If the rejections continue, the caller gets the error, because only the
-//! application can supply a new password.
+//! the rotation of a password or role. Such an error must not stop an election candidate that has
+//! been waiting for months, so the caller retries. If the rejections continue, the caller gets the
+//! error, because only the application can supply a new password.
 
 use std::time::Duration;
 
@@ -11,8 +11,9 @@ use crate::backend::kit::Backoff;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
-/// A wait fails after the store has rejected it for this long, so that the program can be restarted
-/// with a new password. A restart of the store or a password rotation takes less time.
+/// A waiting caller gives up after the store has rejected its requests for this long, so that the
+/// program can be restarted with a new password. The rejections during a restart of the store or a
+/// password rotation end sooner.
 pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 
 /// Tracks the permanent errors that one waiting caller has received since its last successful
@@ -21,8 +22,8 @@ pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 pub(crate) struct Refusal {
     /// The time of the last error, if that error was permanent.
     since: Option<Moment>,
-    /// How long the store had been rejecting the caller before `since`. An outage between two
-    /// rejections does not count.
+    /// The total time for which the store had been rejecting the caller with permanent errors
+    /// before `since`. Periods with retryable errors, such as an outage, do not count.
     before: Duration,
     backoff: Backoff,
 }
@@ -48,8 +49,9 @@ impl Refusal {
         (may_pass && self.before < LONGEST_REFUSAL).then(|| self.backoff.next_pause())
     }
 
-    /// Sleeps before a retry after `error`, for a holder that has no retry policy of its own.
-    /// Returns the error if a retry cannot help, or does not fit into `time_left`.
+    /// Sleeps before a request that failed with `error` is retried, for a holder that has no retry
+    /// policy of its own. Returns `error` instead if a retry cannot help, or if the delay would use
+    /// up `time_left`.
     #[cfg(feature = "calendar")]
     pub(crate) async fn wait_for_retry(
         &mut self,

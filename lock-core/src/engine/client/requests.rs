@@ -3,17 +3,17 @@
 //!
 //! Every request takes the same steps, in [`StoreClient::send`]:
 //!
-//! 1. It counts as in flight, so that a shutdown waits for it.
+//! 1. The request counts as in flight, so that a shutdown waits for it.
 //! 2. The backend's future runs until it completes, or until the timeout of its [`Budget`].
 //! 3. After a timeout, the future is polled once more and then dropped. This lets a backend that is
 //!    still waiting for a connection report that nothing was sent.
-//! 4. The latency is recorded, with or without a response, and the request's permit is returned to
-//!    the window.
+//! 4. The latency is recorded, with or without a response. If the request has a flow-control
+//!    permit, the permit is given back.
 //!
-//! A request is always dropped before it is retried, except in [`StoreClient::renew_on`]. Backends
-//! rely on that drop to detect an unresponsive connection, and some can send only one request at a
-//! time. Retrying is left to the caller, because only the caller knows whether a retry is still
-//! useful.
+//! The future of a request is always dropped before the request is retried, except in
+//! [`StoreClient::renew_on`]. Backends rely on that drop to detect an unresponsive connection, and
+//! some backends can send only one request at a time. Retrying is left to the caller, because only
+//! the caller knows whether a retry is still useful.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The timeout of one request, and its permit from the window, if it needs one.
+/// The timeout of one request, and its flow-control permit if it has one.
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
@@ -48,13 +48,13 @@ pub(crate) struct Budget {
 }
 
 impl Budget {
-    /// A budget of `timeout`, counted from now.
+    /// Creates a `Budget` whose `timeout` starts now.
     pub(crate) fn of(timeout: Duration) -> Self {
         Self::since(Moment::now(), timeout)
     }
 
-    /// A budget of `timeout`, counted from `since`. This saves a clock read if the caller has just
-    /// done one.
+    /// Creates a `Budget` whose `timeout` starts at `since`. A caller that has just read the clock
+    /// uses this to avoid reading it again.
     pub(crate) const fn since(since: Moment, timeout: Duration) -> Self {
         Self {
             since,
@@ -65,27 +65,28 @@ impl Budget {
     }
 
     /// Passes the lock's renewal timeout to the connection code in `backend::kit`. If this request
-    /// needs a new connection, the kit paces the logins as it would for a renewal of that lock.
+    /// needs a new connection and the login hangs, that code derives from this timeout when to
+    /// start another login, as it does for a renewal of the lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);
         self
     }
 
-    /// Lets the request fail as soon as its unresponsive connection has been replaced, instead of
-    /// waiting for the timeout. All renewals do this.
+    /// Lets the request fail as soon as the backend has replaced the unresponsive connection on
+    /// which it was sent, instead of waiting for the timeout. All renewals use this setting.
     pub(crate) const fn failing_fast(mut self) -> Self {
         self.caller.fails_fast = true;
         self
     }
 
-    /// Attaches a permit, which is returned to the window when the request ends.
+    /// Attaches a flow-control permit, which is given back when the request ends.
     pub(crate) fn with_permit(self, permit: Option<RequestPermit>) -> Self {
         Self { permit, ..self }
     }
 }
 
-/// The budget of a read. Only [`StoreClient::admit_read`] creates it, so no read can bypass the
-/// window by accident.
+/// The timeout and the flow-control permit of a read. Only [`StoreClient::admit_read`] creates this
+/// type, so no read can bypass flow control by accident.
 pub(crate) struct ReadBudget(Budget);
 
 impl StoreClient {
@@ -98,7 +99,8 @@ impl StoreClient {
         let request = request.with_patience(Some(budget.timeout));
         let call = self.backend.try_acquire(request);
         self.send("acquire", call, budget).inspect(|outcome| {
-            // All threads share this flag, so write it only if it changes.
+            // All threads read `has_accepted`, so avoid contention by writing it only when its
+            // value changes.
             if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
                 self.has_accepted.store(true, Ordering::Relaxed);
             }
@@ -123,7 +125,8 @@ impl StoreClient {
         };
         let missing = BackendError::no_answer("renew", timeout);
         let outcomes = requests.iter().map(|_| match responses.next() {
-            // Something has overwritten the entry with a value that is not a lock.
+            // Something has overwritten the entry with a value that is not a lock. Treat this as if
+            // another owner had taken the lock.
             Some(Err(error)) if error.kind() == BackendErrorKind::Conflict => {
                 Outcome::Answered(Ownership::Taken)
             }
@@ -133,14 +136,14 @@ impl StoreClient {
         outcomes.collect()
     }
 
-    /// Like [`renew`](Self::renew), for a caller whose own runtime has no connection yet. Sends the
-    /// renewals from another `runtime`, which may have one.
+    /// Like [`renew`](Self::renew), for a caller whose own tokio runtime has no connection to the
+    /// store yet. Sends the renewals from `runtime`, which may already have a connection.
     ///
-    /// The other runtime may be blocked, or its connection may be dead. So the current runtime
-    /// keeps sending the renewals too, and the runtime that finishes first provides the result.
-    /// This is the only case in which the engine has a request in flight twice. A duplicate is
-    /// harmless unless it shortens an entry, so a batch that contains a shortening is sent only
-    /// from the current runtime.
+    /// `runtime` may be blocked, or its connection may be dead. So the caller's runtime keeps
+    /// sending the renewals too, and the runtime that finishes first provides the result. This is
+    /// the only case in which the engine has a request in flight twice. A duplicate renewal is
+    /// harmless unless it can shorten an entry, so a batch that contains a `Renew::Exactly` is sent
+    /// only from the caller's runtime.
     pub(crate) async fn renew_on(
         self: &Arc<Self>,
         runtime: &Handle,
@@ -179,10 +182,12 @@ impl StoreClient {
         });
         let outcomes = match select(there, here).await {
             Either::Left((Ok(outcomes), _)) | Either::Right((outcomes, _)) => outcomes,
-            // The other runtime has shut down.
+            // The other runtime has shut down, so wait for the renewals that the current runtime
+            // sends.
             Either::Left((Err(_), here)) => here.await,
         };
-        // Even if this copy was not applied, the copy from the other runtime may have been.
+        // Both runtimes may have sent each renewal. Even if one copy was not applied, the other
+        // copy may have been, so report an unknown outcome.
         let outcomes = outcomes.into_iter().map(|outcome| match outcome {
             Outcome::NotApplied(error) => {
                 Outcome::Unknown(error.with_kind(BackendErrorKind::Unknown))
@@ -211,9 +216,9 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Waits at most `time_to_spare` for a permit from the window, and returns the budget for a
-    /// read. If no permit is available in time, the read is sent without one. The read's `timeout`
-    /// starts after this wait.
+    /// Waits at most `time_to_spare` for a flow-control permit, and returns the `ReadBudget` that a
+    /// read requires. If no permit is available in time, the read is sent without a permit. The
+    /// read's `timeout` starts after this wait.
     pub(crate) async fn admit_read(
         &self,
         timeouts: Timeouts,
@@ -248,11 +253,12 @@ impl StoreClient {
             .await
     }
 
-    /// Subscribes to the wake-ups of `key` and `place`. Returns `None` if the store has no
-    /// wake-ups, or if a shutdown begins first.
+    /// Subscribes to the wake-ups for `key`, and for the waiter's `place` in the store's queue.
+    /// Returns `None` if the store has no wake-ups, or if a shutdown begins first.
     ///
-    /// A shutdown does not wait for this request. A subscription changes nothing in the store, and
-    /// it may run in the waiter's own future, which the application may have stopped polling.
+    /// A shutdown does not wait for this request, for two reasons. A subscription changes nothing
+    /// in the store. And the request may run in the waiter's own future, so it never finishes if
+    /// the application has stopped polling that future.
     pub(crate) async fn subscribe(
         &self,
         key: &LockKey,
@@ -275,8 +281,9 @@ impl StoreClient {
     /// Runs one backend call, and counts it as in flight. `name` appears in the error after a
     /// timeout.
     ///
-    /// This uses combinators to keep the future small. Each nested `async fn` would store another
-    /// copy of its arguments, and every attempt and release moves this future to the heap.
+    /// This function uses combinators instead of `async fn` to keep its future small: each nested
+    /// `async fn` would store another copy of its arguments. The size matters because every attempt
+    /// and release moves this future to the heap.
     fn send<T>(
         &self,
         name: &'static str,
@@ -287,8 +294,8 @@ impl StoreClient {
         self.within(name, call, budget).inspect(|_| drop(in_flight))
     }
 
-    /// Runs `call` with the budget's timeout, and reports its latency to the adaptive timeout and
-    /// the window.
+    /// Runs `call` with the timeout of the `Budget`. Then records the latency, which determines the
+    /// timeouts of later requests and the number of flow-control permits.
     fn within<T>(
         &self,
         name: &'static str,

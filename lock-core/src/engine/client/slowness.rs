@@ -2,8 +2,8 @@
 //!
 //! The operation timeout is short, so that an unresponsive connection is detected quickly. If the
 //! store needs longer than that for every response, each retry would time out too, and no attempt
-//! or release would ever succeed. So after a slow request, requests that can be retried get the
-//! extended timeout for five minutes.
+//! or release would ever succeed. So for five minutes after a slow request, requests that can be
+//! retried get a longer timeout (`Timeouts::extended`).
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,12 +13,13 @@ use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::mutex::lock;
 use crate::telemetry;
 
-/// A request that takes this long is slow. It is half of the default operation timeout, so a store
-/// that slows down gradually causes no timeout.
+/// A request that takes at least this long counts as slow. The value is half of the default
+/// operation timeout, so if a store slows down gradually, the timeouts are extended before any
+/// request times out.
 const SLOW_REQUEST: Duration = Duration::from_secs(1);
 
 /// How long a store counts as slow after a slow request. A fast response does not end this period,
-/// because it may belong to a cheap read, or come from another node.
+/// because that response may be for a cheap read, or come from another server of the store.
 const SLOW_PERIOD: Duration = Duration::from_secs(300);
 
 /// Whether one store was slow recently.

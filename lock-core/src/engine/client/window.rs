@@ -1,35 +1,38 @@
 //! Flow control: limits the concurrent requests of callers whose last request was slow.
 //!
-//! The application decides how many first attempts there are. All later requests of a wait are load
-//! that the library adds: retries, polls, subscriptions, and the releases of attempts that got no
-//! response. On an overloaded store, this load slows the responses further, until every request
-//! times out and is retried. The renewals of held locks then time out too.
+//! The application controls only how many first attempts are sent. The library adds all later
+//! requests of a waiter: retries, polls, subscriptions, and the releases of attempts that got no
+//! response. On an overloaded store, this extra load slows the responses further, until every
+//! request times out and is retried. The renewals of held locks then time out too.
 //!
-//! The *window* is a FIFO semaphore that prevents this collapse. A caller whose last request was
-//! slow must get a [`RequestPermit`] before it sends the next one. The wait for the permit does not
-//! count towards the request's timeout. The store's own queue then stays short, and the store
-//! responds in time.
+//! The *window* is a FIFO semaphore that keeps retries from overloading a slow store. A caller
+//! whose last request was slow must get a [`RequestPermit`] before it sends its next request. The
+//! wait for the permit does not count towards the request's timeout. So requests queue up in this
+//! process instead of in the store, and the store responds in time.
 //!
 //! Renewals, releases of guards, first attempts and waiters that got a wake-up never wait for a
-//! permit. Each caller considers only its own latency, so an unresponsive shard does not slow down
-//! the callers of a healthy one.
+//! permit. Whether a caller needs a permit depends only on the latency of its own last request. So
+//! one unresponsive server of a cluster does not slow down the callers whose keys are on healthy
+//! servers.
 //!
-//! A read waits for a permit whenever its caller has time to spare, even if the store is fast.
-//! Scheduled jobs start at the same time, and each sends a dozen reads before it could notice that
-//! the store is slow. Each write of a job follows a read, so limiting the reads also limits the
-//! writes.
+//! A read waits for a permit whenever its caller can afford the delay, even if the store is fast.
+//! The reason is that many scheduled jobs start at the same time, and each job sends a dozen reads
+//! before it could notice that the store is slow. Each write of a job follows a read, so limiting
+//! the reads also limits the writes.
 //!
 //! # The number of permits
 //!
-//! A store can be slow because it is overloaded, or because the network has high latency. In the
-//! second case, a small window would only delay the callers. As in TCP Vegas, the window tells the
-//! two apart by how the latency changes with the load:
+//! A store can be slow because it is overloaded, or because the network has high latency. If the
+//! network is the cause, having few permits would only delay the callers. As in TCP Vegas, the
+//! window distinguishes the two causes by how the latency changes with the load:
 //!
-//! - It grows by one permit if all permits are in use, and a response is about as fast as the
-//!   fastest one so far.
-//! - It shrinks by one permit after each slower response and each failure.
+//! - The number of permits grows by one if all permits are in use, and a response is about as fast
+//!   as the fastest response so far.
+//! - The number of permits shrinks by one after each response that is clearly slower than the
+//!   fastest response, and after each failure.
 //!
-//! A mix of cheap and expensive requests keeps the window small, which errs on the safe side.
+//! If cheap and expensive requests are mixed, the slower responses to the expensive requests look
+//! like overload. The number of permits then stays small, which errs on the safe side.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -42,11 +45,13 @@ use crate::runtime::duration::divide;
 use crate::runtime::mutex::lock;
 use crate::runtime::timer;
 
-/// The minimum number of permits. An idle window returns to this size. Failures never shrink it
-/// further, so it needs no time to recover after an outage.
+/// The minimum number of permits. The window returns to this number when no permit is in use.
+/// Failures never reduce the number below this minimum, so the window needs no time to recover
+/// after an outage.
 const MIN_SIZE: usize = 32;
 
-/// The window of one store client.
+/// A semaphore that limits one client's concurrent requests to a slow store. Its number of permits
+/// adapts to the store's latency.
 pub(super) struct Window {
     permits: Arc<Semaphore>,
     state: Mutex<State>,
@@ -55,21 +60,24 @@ pub(super) struct Window {
 struct State {
     /// The total number of permits, including those in use.
     size: usize,
-    /// The lowest latency since the window was last idle.
+    /// The lowest latency observed since the last time that no permit was in use.
     base_latency: Duration,
-    /// How many callers have received a permit. A waiting caller uses it to detect progress.
+    /// How many permits have been given out so far. A caller that waits for a permit watches this
+    /// number, to detect whether other callers are still getting permits.
     entered: u64,
 }
 
-/// The permission to send one request. Dropping it returns it to the window.
+/// The permission to send one request under flow control. Dropping it makes the permit available to
+/// the next caller.
 pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 
-/// Whether a caller needs a [`RequestPermit`] for its next request, given that the last one `took`
-/// this long. The threshold is a quarter of the operation timeout, so that the window takes effect
-/// before requests time out.
+/// Whether a caller needs a [`RequestPermit`] for its next request, given that its last request
+/// `took` this long. The threshold is a quarter of the operation timeout, so that flow control
+/// takes effect before requests time out.
 ///
-/// `took` includes the wait for the last permit. The window itself keeps responses fast, so if
-/// `took` excluded that wait, all callers would stop using the window at the same moment.
+/// `took` includes the time that the last request waited for its permit. Flow control keeps the
+/// responses themselves fast. So if `took` excluded that wait, all callers would stop asking for
+/// permits at the same moment, and overload the store again.
 pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
@@ -86,11 +94,12 @@ impl Window {
         }
     }
 
-    /// Waits for a permit. Returns `None` if no caller has received one for two extended timeouts.
+    /// Waits for a permit. Gives up and returns `None` if no caller at all has received a permit
+    /// for twice `timeouts.extended`, the request timeout on a slow store.
     ///
-    /// A permit covers at most a subscription and an attempt. So if no permit becomes available for
-    /// two extended timeouts, the permits must belong to futures that the application has stopped
-    /// polling.
+    /// A caller keeps a permit for at most two requests: a subscription and an attempt. So if no
+    /// permit becomes available within two request timeouts, the permits must belong to futures
+    /// that the application has stopped polling.
     pub(super) async fn enter(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.reset_if_idle();
         let mut permit = pin!(Arc::clone(&self.permits).acquire_owned());
@@ -109,8 +118,8 @@ impl Window {
         }
     }
 
-    /// If no permit is in use, resets the size and the base latency, because the store may have
-    /// changed since the last burst.
+    /// If no permit is in use, resets the number of permits to the minimum and forgets the lowest
+    /// latency. The store's speed may have changed since permits were last needed.
     fn reset_if_idle(&self) {
         let mut state = lock(&self.state);
         if self.permits.available_permits() == state.size {
@@ -122,8 +131,8 @@ impl Window {
         }
     }
 
-    /// Returns the permit of a finished request, and adjusts the window's size. `latency` is `None`
-    /// if the request failed.
+    /// Takes back the permit of a finished request, and adjusts the number of permits according to
+    /// the request's `latency`. `latency` is `None` if the request failed.
     pub(super) fn leave(
         &self,
         RequestPermit(permit): RequestPermit,
@@ -133,12 +142,13 @@ impl Window {
         let mut state = lock(&self.state);
         let base = state.base_latency.min(latency.unwrap_or(Duration::MAX));
         state.base_latency = base;
+        // A response that is slightly slower than the fastest one does not indicate overload.
         // Tolerate jitter, and queueing delays that are negligible compared with the timeout.
         let tolerance = divide(base, 4).max(divide(timeout, 100));
         let has_room = latency.is_some_and(|latency| latency <= base.saturating_add(tolerance));
         if has_room && self.permits.available_permits() == 0 {
             state.size = state.size.saturating_add(1);
-            // Unlock first, because adding a permit runs the waker of the next caller.
+            // Unlock `state` first, because adding a permit runs the waker of the next caller.
             drop(state);
             self.permits.add_permits(1);
         } else if !has_room && state.size > MIN_SIZE {

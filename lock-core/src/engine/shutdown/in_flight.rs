@@ -1,8 +1,8 @@
 //! Counts the calls to the store that a shutdown must wait for.
 //!
-//! The count and the shutdown flag share one atomic value. So either an attempt sees the flag and
-//! does not start, or the shutdown sees the attempt and waits for it. `mod.rs` describes the
-//! invariant that callers must maintain.
+//! The number of calls in flight and the shutdown flag share one atomic value. So either an attempt
+//! sees the flag and does not start, or the shutdown sees the attempt and waits for it. `mod.rs`
+//! describes the invariant that callers must maintain.
 
 use std::sync::atomic::Ordering::SeqCst;
 
@@ -12,17 +12,19 @@ use crate::telemetry::catch_panic;
 /// The state bit that is set when a shutdown begins.
 const CLOSED: usize = 1;
 
-/// The state bit that is set once any task has waited in [`InFlight::idle`]. Until then, the last
-/// call to end can skip the notification.
+/// The state bit that is set once any task has waited in [`InFlight::idle`]. While this bit is
+/// clear, no task needs to be notified when the number of calls drops to zero.
 const AWAITED: usize = 2;
 
-/// The amount that one call adds to the state. The bits above the two flags hold the count.
+/// The amount that each call in flight adds to `state`. The two lowest bits are the flags `CLOSED`
+/// and `AWAITED`, and the higher bits count the calls.
 const CALL: usize = 4;
 
 /// The calls in flight, and whether a shutdown has begun.
 #[derive(Debug, Default)]
 pub(crate) struct InFlight {
-    /// The count and both flags are one atomic value, so all threads see them change in one order.
+    /// The number of calls in flight, and the flags `CLOSED` and `AWAITED`. They share one atomic
+    /// value, so that all threads see their changes in the same order.
     state: AtomicUsize,
     closing: Notify,
     idle: Notify,
@@ -59,15 +61,16 @@ impl InFlight {
         }
     }
 
-    /// Rejects new attempts, and then runs `release_scheduled`, which releases the leases in the
-    /// schedules.
+    /// Begins a shutdown: rejects new attempts, and then runs `release_scheduled`, which must
+    /// release all leases that are currently held.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.state.fetch_or(CLOSED, SeqCst);
         catch_panic(|| self.closing.notify_waiters());
         release_scheduled();
     }
 
-    /// Rejects new attempts, runs `release_scheduled`, and waits until no call is in flight.
+    /// Rejects new attempts, runs `release_scheduled` to release the held leases, and waits until
+    /// no call is in flight.
     pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {
         self.close(release_scheduled);
         self.idle().await;
@@ -92,19 +95,20 @@ impl<C: AsRef<InFlight>> Call<C> {
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
-    /// Counts a call, and then runs `remove`, which takes a lease out of its schedule. In this
-    /// order, a concurrent shutdown always sees the lease or the call.
+    /// Counts a call as in flight, and then runs `remove`, which takes a lease out of its
+    /// *schedule* (the timer queue in which a shutdown finds the leases). Because of this order, a
+    /// concurrent shutdown either finds the lease or waits for the call.
     ///
-    /// The caller must keep the returned call until the entry is released, or has a lease in a
-    /// schedule again.
+    /// The caller must keep the returned `Call` until it has released the entry, or has put a lease
+    /// for the entry back into a timer queue where a shutdown can find it.
     pub(crate) fn unschedule<T>(counter: C, remove: impl FnOnce() -> T) -> (Self, T) {
         let call = Self::new(counter);
         (call, remove())
     }
 
-    /// Runs `insert`, which puts a lease into a schedule, and may first remove the lease from its
-    /// old slot. Then runs `release` if a shutdown has begun, because that shutdown may have missed
-    /// the lease.
+    /// Runs `insert`, which puts a lease into a *schedule* (the timer queue in which a shutdown
+    /// finds the leases), and may first remove the lease from its old position. If a shutdown has
+    /// begun, it may have missed the lease, so this function then runs `release` to release it.
     pub(crate) fn reschedule<T>(&self, insert: impl FnOnce() -> T, release: impl FnOnce()) -> T {
         let output = insert();
         if self.0.as_ref().is_closed() {

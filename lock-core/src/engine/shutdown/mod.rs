@@ -2,10 +2,12 @@
 //! and releasing locks.
 //!
 //! **Each entry that this process must release has a lease in a schedule, or a call in flight.** A
-//! shutdown releases the leases that it finds in the schedules, and then waits for the calls.
+//! *schedule* is the timer queue that renews leases, and a *call* is a guard that counts a running
+//! operation on the store. A shutdown releases the leases that it finds in the schedules, and then
+//! waits for the calls.
 //!
-//! The invariant depends on the order of a few steps. These functions implement that order, so that
-//! their callers cannot get it wrong:
+//! The invariant holds only if a few steps happen in the right order. The following functions
+//! implement that order, so that their callers cannot get it wrong:
 //!
 //! | To | Use | Order |
 //! |---|---|---|
@@ -14,14 +16,15 @@
 //! | put a lease into a schedule | [`Call::reschedule`] | insert the lease; check for a shutdown; release the lease if one has begun; end the call |
 //! | shut down | [`InFlight::close`], then [`InFlight::idle`] | reject new attempts; release the leases in the schedules; wait for the calls |
 //!
-//! A call that starts background work stays alive until that work has a call of its own. Changing
-//! only the due time of a lease needs no call, because the schedule removes and reinserts the lease
-//! under one lock of its mutex.
+//! An operation that starts background work keeps its `Call` guard until that work has a guard of
+//! its own. Moving a lease to another time within the same timer queue needs no guard: the lease is
+//! removed and reinserted while the queue's mutex stays locked, so a shutdown cannot miss it.
 //!
-//! `model.rs` checks these functions with loom, and fails if two of their steps are swapped.
+//! The tests in `model.rs` check the functions in the table with loom. They fail if two steps of a
+//! function are swapped.
 
-// `in_flight.rs` takes `AtomicUsize` and `Notify` from its parent module, so that the model can
-// replace them.
+// `in_flight.rs` imports `AtomicUsize` and `Notify` from its parent module, so that `model.rs` can
+// compile the same file with replacements that work under loom.
 use std::sync::atomic::AtomicUsize;
 
 use tokio::sync::Notify;

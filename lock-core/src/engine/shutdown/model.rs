@@ -1,5 +1,6 @@
 //! Runs `in_flight.rs` under loom, which explores every interleaving of the threads with up to
-//! three preemptions. One flag models the schedule, and another one the store's entry.
+//! three preemptions. The model has two flags: whether a shutdown can find the lease
+//! (`is_scheduled`), and whether the store has the entry (`has_entry`).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -16,8 +17,8 @@ mod in_flight;
 
 use in_flight::{Call, InFlight};
 
-/// The part of tokio's `Notify` that `in_flight.rs` uses: a future is woken by each notification
-/// after its creation.
+/// A replacement for the part of tokio's `Notify` that `in_flight.rs` uses. A future from
+/// `notified` completes if `notify_waiters` is called after the future was created.
 #[derive(Debug, Default)]
 struct Notify(Mutex<(u32, Vec<Waker>)>);
 
