@@ -167,8 +167,8 @@ impl<'a> RetryLoop<'a> {
             AttemptFailure::Busy { holder, .. }
                 if holder == Holder::new() && self.store().is_slow() =>
             {
-                let why =
-                    "the store is slow, and has not responded to an earlier caller in this process";
+                let why = "the store is slow: this call gave up while it was queued behind another \
+                           caller in this process, whose request for the lock has no response yet";
                 LockError::from_backend(self.key(), BackendError::transient(why))
             }
             failure => self.give_up(failure),

@@ -209,7 +209,7 @@ impl StoreClient {
         }
         Err(LockError::Unsupported {
             key: key.clone(),
-            what: format!("{call}, only renewals with the lock's own ttl"),
+            what: format!("{call}, because it can renew a lock only with its original ttl"),
         })
     }
 

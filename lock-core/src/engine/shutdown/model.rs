@@ -88,7 +88,10 @@ impl Process {
                 self.release();
             }
         }));
-        assert!(!*self.has_entry.lock().unwrap(), "an entry is left");
+        assert!(
+            !*self.has_entry.lock().unwrap(),
+            "the shutdown returned without releasing the entry"
+        );
     }
 }
 
@@ -106,7 +109,10 @@ fn check(is_held: bool, other: fn(&Process)) {
         let other = thread::spawn(move || other(&shared));
         process.shut_down();
         other.join().unwrap();
-        assert!(!*process.has_entry.lock().unwrap(), "an entry came later");
+        assert!(
+            !*process.has_entry.lock().unwrap(),
+            "an entry was created after the shutdown had returned"
+        );
         assert_eq!(process.in_flight.calls(), 0);
     });
 }
