@@ -81,13 +81,21 @@ pub(crate) async fn candidates(args: &Candidates) -> Result<u8, Failure> {
     print_lines(&lines.collect::<String>())?;
     match &leader {
         Some(Some(label)) if !labels.contains(label) => {
-            print_error(&format_args!("the leader {} is not listed", Quoted(label)));
+            print_error(&format_args!(
+                "the leader {} is missing from this list of candidates",
+                Quoted(label)
+            ));
         }
-        Some(None) => print_error(&"the leader has no label, and is not listed"),
+        Some(None) => print_error(
+            &"the election has a leader, but this list of candidates omits \
+             it because it has no label",
+        ),
         _ => {}
     }
     if labels.is_empty() {
-        print_error(&"no candidate is listed: start each one with `fencelock lead --listed`");
+        print_error(
+            &"no candidate is listed: to list a candidate, start it with `fencelock lead --listed`",
+        );
     }
     Ok(0)
 }

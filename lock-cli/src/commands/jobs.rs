@@ -90,7 +90,10 @@ async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
         format!("the job {key} has no history\n")
     })?;
     if lock.job_history().await?.latest().is_some() {
-        print_error(&"the job stays listed until the end of the period after its last run");
+        print_error(
+            &"the job still appears in `fencelock jobs` until the period that follows its \
+             last run has ended",
+        );
     }
     Ok(0)
 }

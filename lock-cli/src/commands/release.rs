@@ -49,8 +49,8 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     };
     if was_free && is_selective(&condition) {
         let message = format!(
-            "the lock is blocked by {blocker}, which has no label and no token: \
-             use --end-transaction without --label and --if-token"
+            "the lock is blocked by {blocker}, which has no label or fencing token to match: use \
+             --end-transaction without --label and --if-token"
         );
         return Err(Failure::new(exit::BUSY, message));
     }
@@ -191,7 +191,7 @@ fn failure(key: &LockKey, error: BackendError) -> Failure {
         return error.into();
     }
     let insisting = if error.known_cause() == Some(BackendErrorCause::Data) {
-        ". If it really is a lock, add --delete-data"
+        ". If the key really holds a lock, add --delete-data to delete it"
     } else {
         ""
     };
@@ -208,8 +208,8 @@ fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
         ForceOutcome::Released(forced) => forced,
         ForceOutcome::NoMatch(holder) => {
             let message = format!(
-                "the lock was not released, because no holder matches: it is {}. \
-                 `fencelock status --all` shows each holder",
+                "the lock was not released, because no holder matches --label or --if-token: the \
+                 lock is {}. `fencelock status --all` shows each holder",
                 describe(Some(holder))
             );
             return Err(Failure::new(exit::BUSY, message));

@@ -135,7 +135,9 @@ pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Fai
                 Err(error) if error.kind() == BackendErrorKind::Conflict => {}
                 // Whether this lock is held depends on servers that are down.
                 Err(error) if is_quorum => {
-                    print_error(&format_args!("the table leaves out {key}: {error}"));
+                    print_error(&format_args!(
+                        "the table leaves out {key}, whose state cannot be read: {error}"
+                    ));
                 }
                 report => locks.push(report?),
             }

@@ -28,8 +28,8 @@ pub(crate) fn warn(matches: &ArgMatches) {
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {
             log::say(&format_args!(
-                "warning: {key:?} has a trailing newline or a byte order mark, \
-                 so it names another lock than the text without it"
+                "warning: {key:?} has a trailing newline or a byte order mark, so it names a \
+                 different lock than the same text without that character"
             ));
         }
     }

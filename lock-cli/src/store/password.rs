@@ -54,7 +54,7 @@ impl PasswordFile {
             true => ", and ends in a space",
             false => "",
         };
-        format!("the password is from {}{space}", self.path.display())
+        format!("the password was read from {}{space}", self.path.display())
     }
 
     pub(crate) async fn read(self) -> io::Result<Credentials> {

@@ -63,7 +63,8 @@ pub(crate) fn release(message: &str, outlived_run: bool) {
     });
     if let Err(failure) = released {
         print_error(&format_args!(
-            "the lock of a killed fencelock stays busy until it expires: {failure}"
+            "cannot release the lock of a killed fencelock process, so the lock stays busy until \
+             it expires: {failure}"
         ));
     }
 }

@@ -252,7 +252,7 @@ pub(crate) fn assert_refused_inside(stage: &Stage, tool: Tool, key: &str) {
     let output = tool.output();
     assert_eq!(output.status.code(), Some(75), "{output:?}");
     let said = String::from_utf8(output.stderr).unwrap();
-    let reason = format!("already runs under the lock \"{key}\"");
+    let reason = format!("already holds the lock \"{key}\"");
     assert!(said.contains(&reason), "{said}");
     assert!(!stage.path("ran").exists());
 }

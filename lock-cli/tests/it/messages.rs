@@ -155,7 +155,7 @@ fn a_refused_password_names_its_file() {
     for url in [redis, postgres.url_for("app", "postgres")] {
         let (code, said) = status(&url, "wrong\n");
         assert!(
-            code == 69 && said.contains("the password is from secret"),
+            code == 69 && said.contains("the password was read from secret"),
             "{said}"
         );
         assert!(!said.contains("wrong") && !said.contains("space"), "{said}");

@@ -27,7 +27,7 @@ fn a_job_runs_until_it_has_succeeded_today() {
         let (code, said) = told(job("--wait forever", "touch ran"));
         let day = stage.read("period");
         assert!(
-            code == 75 && said.contains(&format!("day {day} is used up")),
+            code == 75 && said.contains(&format!("already done for day {day}")),
             "{said}"
         );
         assert_eq!(told(job("--busy-code 0", "touch ran")), (0, String::new()));

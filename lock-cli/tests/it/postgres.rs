@@ -98,7 +98,7 @@ fn the_command_takes_the_urls_and_variables_of_other_clients() {
     assert_said(
         status(&server.url(), &[]),
         0,
-        r#"do not exclude those in "other""#,
+        r#"the table of that name in "other""#,
     );
 }
 

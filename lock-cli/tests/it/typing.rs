@@ -90,7 +90,7 @@ fn months_and_line_ends_cause_a_warning_and_keep_their_meaning() {
         assert!(printed(stage.tool(["status", "--all", "-k", "k"])).contains("301d"));
         for key in ["k\r", "k\n", "\u{feff}k"] {
             let (code, said) = told(stage.tool(["run", "-n", "-k", key, "--", "false"]));
-            assert!(code == 1 && said.contains("another lock"), "{said}");
+            assert!(code == 1 && said.contains("different lock"), "{said}");
         }
     }
 }

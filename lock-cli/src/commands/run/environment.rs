@@ -24,7 +24,8 @@ pub(crate) fn check_size(run: &Run) -> Result<(), Failure> {
         .flat_map(|key| [run.store.prefix.len(), key.len(), 1]);
     let longest = run.keys.len().saturating_mul(MARK_BYTES).max(keys.sum());
     if cfg!(target_os = "linux") && longest > MAX_VARIABLE_BYTES {
-        let why = "the keys do not fit into the command's environment: use fewer or shorter ones";
+        let why = "the lock keys do not fit into the command's environment variables: use fewer or \
+             shorter keys";
         return Err(Failure::usage(why));
     }
     Ok(())

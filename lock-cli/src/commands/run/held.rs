@@ -43,8 +43,8 @@ pub(crate) fn period(run: &Run) -> Result<Option<Period>, Failure> {
     };
     if run.keys.len() > 1 {
         return Err(Failure::usage(
-            "--once-per takes one --key, which names the job: for more locks, \
-             run another fencelock as its command",
+            "--once-per takes one --key, which names the job: to hold more locks, use a second \
+             `fencelock run` as the job's command",
         ));
     }
     let of_cron = std::env::var("CRON_TZ").ok().filter(|it| !it.is_empty());
@@ -152,7 +152,9 @@ pub(crate) async fn acquire(
                      as with `5 0 * * *`"
                 ));
             }
-            let message = format!("nothing to do: {period} is used up, see `fencelock jobs`");
+            let message = format!(
+                "nothing to do: the job is already done for {period}, see `fencelock jobs`"
+            );
             Err(Failure::new(
                 run.done_code.unwrap_or(run.busy_code),
                 message,
@@ -163,7 +165,8 @@ pub(crate) async fn acquire(
         (Err(_), Some(lock), _) => Err(Failure::new(
             exit::BUSY,
             format!(
-                "fencelock already runs under the lock {}, so it would wait for itself",
+                "an outer fencelock process already holds the lock {}, so this nested one would \
+                 wait for it forever",
                 lock.key()
             ),
         )),
@@ -303,7 +306,9 @@ impl Held {
                 }
                 log::step(&"releasing the lock");
                 if locks.release().await? != Released::Released {
-                    print_error(&"the command has ended, but its lock was lost before that");
+                    print_error(
+                        &"the command has ended, but its lock was lost before it could be released",
+                    );
                 }
                 return Ok(());
             }
@@ -324,7 +329,8 @@ impl Held {
         if let Err(error) = used_up {
             let result = if has_succeeded { "succeeded" } else { "failed" };
             print_error(&format_args!(
-                "the command has {result}, but may run again too early: {error}"
+                "the command has {result}, but may run again too early, because recording this run \
+                 failed: {error}"
             ));
         }
         Ok(())
@@ -341,7 +347,7 @@ async fn keep(
     // Expire 1 % early, because a scheduler may start the next run slightly ahead of the interval.
     let time = interval.saturating_sub(divide(interval, 100));
     log::step(&format_args!(
-        "keeping the lock until {} after its grant",
+        "keeping the lock until {} after it was acquired",
         for_people(time)
     ));
     locks.keep_for(time).await?;

@@ -98,8 +98,8 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     let (code, released) = match result? {
         Ended::Exited(code, _) if store.locks.__has_unrecorded_job() => {
             print_error(
-                &"the job may run again after a day: the store did not extend the record of its \
-                  success",
+                &"the job may run again after a day, although it has succeeded: the store did not \
+                  extend the lifetime of the entry that records the success",
             );
             return Ok(code);
         }
@@ -116,8 +116,8 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     };
     if let Some(error) = released.err().filter(|_| !is_free) {
         print_error(&format_args!(
-            "the command has ended, but its release is not confirmed, so the lock may stay busy \
-             until it expires: {error}"
+            "the command has ended, but the release of its lock is not confirmed, so the lock may \
+             stay busy until it expires: {error}"
         ));
     }
     Ok(code)
@@ -154,8 +154,8 @@ fn check_times(run: &Run) -> Result<(), Failure> {
     }
     if let Some(limit) = run.hold.hold_at_most.filter(|limit| *limit <= grace) {
         return Err(Failure::usage(format!(
-            "--hold-at-most {limit:?} leaves the command no time to run, because it gets SIGTERM {grace:?} earlier: \
-             use more than the grace"
+            "--hold-at-most {limit:?} leaves the command no time to run, because the command gets \
+             SIGTERM {grace:?} before that limit: use a limit longer than --grace"
         )));
     }
     Ok(())
@@ -292,15 +292,16 @@ async fn hold(
                 code = exit::of_signal(signal.as_raw());
             } else if is_cut_off {
                 log::say(&format_args!(
-                    "warning: ended the processes that the command left running, so their output \
-                     may be incomplete: let the command wait for them, or raise --grace ({grace:?})"
+                    "warning: fencelock ended the processes that the command left running, so \
+                     their output may be incomplete: let the command wait for them, or raise \
+                     --grace ({grace:?})"
                 ));
             }
             if code == 0 && was_stopped && is_scheduled && !run.any_result {
                 log::say(
-                    &"warning: the job has exited with 0 after a signal, so it counts as failed \
-                      and can run again: if it finishes its work after a signal, use \
-                      --signal-command-only",
+                    &"warning: the job has exited with 0 after a signal, so it may be unfinished, \
+                      counts as failed and can run again: if the job always finishes its work \
+                      after a signal, use --signal-command-only",
                 );
             }
             let failure = failure_of(status, was_stopped);
@@ -328,7 +329,7 @@ async fn hold(
         }
         Outcome::Exited(_) if in_time => (
             loss_reason(run, &guard, &start),
-            "the command may have run without the lock at the end",
+            "the last part of the command may have run without the lock",
         ),
         Outcome::Exited(_) => (loss_reason(run, &guard, &start), "ended the command"),
         Outcome::Lost(reason) => (reason, "ended the command"),
