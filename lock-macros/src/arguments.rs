@@ -92,7 +92,10 @@ impl Parse for Arguments {
         if let Some(limit) = limit.filter(|_| arguments.shared) {
             return Err(Error::new(
                 limit.span(),
-                format!("`{limit}` contradicts `shared`: any number of readers run together"),
+                format!(
+                    "`{limit}` contradicts `shared`: a shared lock lets any number of readers \
+                     run together, so remove one of the two options"
+                ),
             ));
         }
         arguments.check_once_per(&seen)?;
@@ -114,7 +117,8 @@ impl Arguments {
             return Err(Error::new(other.span(), message));
         }
         if self.templates.len() > 1 {
-            let message = "`once_per` takes one key, which names the job: take others in the body";
+            let message = "`once_per` takes one key, which names the job: acquire any other locks \
+                 in the function's body";
             return Err(Error::new(per.span(), message));
         }
         Ok(())
@@ -249,8 +253,9 @@ fn wait(input: ParseStream<'_>) -> Result<Duration> {
 }
 
 fn per(input: ParseStream<'_>) -> Result<Ident> {
-    const ADVICE: &str = "`once_per` must be \"minute\", \"hour\", \"day\", \"week\", \"month\", or \
-        divide an hour or a day, as \"15m\" and \"6h\" do: for another length, use `every`";
+    const ADVICE: &str = "`once_per` must be \"minute\", \"hour\", \"day\", \"week\", \"month\", \
+         or a duration that divides an hour or a day evenly, such as \"15m\" or \"6h\": for any \
+         other interval, use `every`";
     let text: LitStr = literal(input, ADVICE)?;
     let mut words = ["Minute", "Hour", "Day", "Week", "Month"].into_iter();
     let value = text.value().to_ascii_lowercase();

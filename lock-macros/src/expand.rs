@@ -66,7 +66,8 @@ fn under_lock(
     let known = function.arguments();
     if let Some(name) = arguments.guard.iter().find(|name| known.contains(name)) {
         let message = format!(
-            "the function has an argument `{name}`: choose another name, as in `guard = held`"
+            "the function already has an argument `{name}`: choose another name for the guard, as \
+             in `guard = held`"
         );
         return Err(Error::new(name.span(), message));
     }
@@ -187,7 +188,11 @@ fn check_skipping(arguments: &Arguments, function: &Function) -> Result<()> {
             &function.output,
             "return a `Result<Option<T>, E>`, because a skipped call returns `Ok(None)`",
         );
-        error.combine(Error::new(span, "this option skips calls"));
+        error.combine(Error::new(
+            span,
+            "this option can skip the function's body, so the function must be able to return \
+             `Ok(None)`",
+        ));
         return Err(error);
     }
     Ok(())
