@@ -45,9 +45,10 @@ use crate::{table, url};
 /// closes after 10 to 20 idle seconds.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
-/// one that accepts writes. A replaced session remains on the server while it waits for a standby
-/// or for the table, so allow for 15 sessions in total. While four sessions are stuck, a request
-/// that needs a new connection fails with a transient error.
+/// one that accepts writes. The session of a replaced connection stays stuck on the server while it
+/// waits for a synchronous standby or for a lock on the table, so allow for 15 sessions in total.
+/// While four sessions are stuck like this, a request that needs a new connection fails with a
+/// transient error.
 ///
 /// Concurrent requests share a commit, so slow commits do not limit the number of held locks.
 /// `extend` and `renew_for` are batched with the renewals, and take up to four round trips. The
@@ -61,7 +62,8 @@ use crate::{table, url};
 /// | no reply in time, a connection that breaks, or a session that the server terminates | `Unknown`: possibly applied | retries, and releases a grant that may exist |
 /// | wrong credentials, a certificate that is not trusted, a missing database, table or permission | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
 ///
-/// A server crash can undo the releases of the last second, except forced ones.
+/// A server crash can undo the lock releases of the last second before the crash. It does not undo
+/// forced releases.
 ///
 /// # Waiters
 ///
@@ -74,15 +76,17 @@ use crate::{table, url};
 /// release. The lock's row still determines who holds the lock, and the backend never releases your
 /// application's advisory locks.
 ///
-/// A backend parks attempts for only one lock at a time. It does not park attempts behind a pooler,
-/// with sqlx or your own client, or without permission to call the advisory lock functions.
+/// A backend parks attempts (lets them wait in the server for the release) for only one lock at a
+/// time. It does not park attempts behind a pooler, with sqlx or your own client, or without
+/// permission to call the advisory lock functions.
 ///
-/// While a lock has a parked waiter, or more than four waiters, listeners outside the queue, such
-/// as `fencelock watch`, are notified of at most four releases per second.
+/// Clients that only observe a lock, such as `fencelock watch`, are notified of at most four
+/// releases per second while the lock has more than four waiters, or while an attempt waits in the
+/// server for its release.
 ///
 /// The server logs an error each time a request has waited 50 ms for a row that another transaction
-/// has locked, or a parked attempt has waited that long for a frozen holder. The waiter keeps its
-/// place in the queue.
+/// has locked, or an attempt has waited that long in the server for a frozen holder to release the
+/// lock. The waiter keeps its place in the queue.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -113,17 +117,18 @@ impl PostgresBackend {
     /// parameters are the key as bytes and the token as a 64-bit integer. It uses the table that
     /// `search_path` finds.
     ///
-    /// It raises an error (SQLSTATE 22P02) if the lock is not held with this token. Otherwise the
-    /// next holder waits until the transaction ends. At isolation levels above `READ COMMITTED`, it
-    /// must be the transaction's first statement. With an older snapshot, the check can pass after
-    /// a release, and in a rare race even after the next grant.
+    /// The statement raises an error (SQLSTATE 22P02) if the lock is not held with this token. If
+    /// the check passes, the next holder waits until the transaction ends. At isolation levels
+    /// above `READ COMMITTED`, run it first in the transaction. After an earlier statement, it
+    /// reads that statement's database snapshot, so it can pass after a release, and in a rare race
+    /// even after the next grant.
     ///
     /// Behind a pooler without prepared statements, send the parameters with their types, `BYTEA`
     /// and `INT8`.
     ///
-    /// **Warning:** it protects nothing outside a transaction, in a savepoint that is rolled back,
-    /// or in a `WITH` that is not used. It sets no time limit: a holder that freezes in the
-    /// transaction blocks the lock until its session ends.
+    /// **Warning:** the check protects nothing if it runs outside a transaction, in a savepoint
+    /// that is rolled back, or in a `WITH` query whose result is not used. It sets no time limit: a
+    /// holder that freezes in the transaction blocks the lock until its session ends.
     ///
     /// ```no_run
     /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Transaction};
@@ -146,7 +151,7 @@ impl PostgresBackend {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only abandons the connection.
+    /// Dropping the future abandons the connection attempt, and has no other effect.
     ///
     /// ```
     /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
@@ -231,8 +236,9 @@ impl PostgresBackend {
     /// its connection closes. Prefer [`connect`](Self::connect): the backend's own connections are
     /// safer and faster.
     ///
-    /// The client must be from tokio-postgres 0.7, which this crate re-exports. While it is in a
-    /// transaction, requests change nothing and fail with a transient error.
+    /// The client must be from tokio-postgres 0.7, which this crate re-exports. While the
+    /// application has a transaction open on the client, lock requests change nothing and fail with
+    /// a transient error.
     ///
     /// Waiters poll unless you call [`with_listener`](Self::with_listener). Locks are not renewed
     /// while the application blocks the connection's runtime. Listing many locks delays all other
@@ -351,13 +357,14 @@ impl PostgresBackend {
     ///
     /// # Errors
     ///
-    /// If the server rejects the statement or does not respond within 45 s. Also if no schema is
-    /// set, and the table exists in a schema outside the `search_path`: locks in a second table
-    /// would not exclude those in the first.
+    /// If the server rejects the statement or does not respond within 45 s. The call also fails if
+    /// no schema is set, and the table already exists in a schema outside the `search_path`. It
+    /// does not create a second table, because each table could grant the same lock to a different
+    /// holder.
     ///
     /// # Cancel safety
     ///
-    /// The table may or may not have been created.
+    /// If the future is dropped, the table may or may not have been created.
     pub async fn create_table(&self) -> Result<(), BackendError> {
         self.create_table_boxed().await
     }
@@ -383,12 +390,13 @@ impl PostgresBackend {
     ///
     /// # Errors
     ///
-    /// The same as those of [`create_table`](Self::create_table). Also if another transaction uses
-    /// the table for 30 seconds.
+    /// The same as those of [`create_table`](Self::create_table). The call also fails if another
+    /// transaction blocks the migration for 30 seconds by using the table.
     ///
     /// # Cancel safety
     ///
-    /// The table may or may not have been changed. You may call it again.
+    /// If the future is dropped, the table may or may not have been changed. It is safe to call
+    /// this method again.
     pub async fn migrate(&self) -> Result<(), BackendError> {
         self.migrate_boxed().await
     }

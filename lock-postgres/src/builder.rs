@@ -41,10 +41,11 @@ use crate::url;
 /// The reason is that version 0.1.0 of this crate ignores these variables, and processes of all
 /// versions must use the same table.
 ///
-/// If the URL has a host, and one of these variables would select another server, user, database or
-/// schema, a warning says what to add to the URL. If the URL has a form that version 0.1.0 does not
-/// accept, this is an error instead. Warnings go to standard error, unless the feature `tracing` is
-/// enabled and the program has installed a subscriber.
+/// If the URL has a host, and a variable such as `PGHOST` or `PGUSER` would select another server,
+/// user, database or schema, the backend ignores the variable, and a warning says what to add to
+/// the URL. If version 0.1.0 of this crate would not accept the URL, such a variable causes an
+/// error instead. Warnings go to standard error, unless the feature `tracing` is enabled and the
+/// program has installed a subscriber.
 ///
 /// # TLS
 ///
@@ -92,12 +93,12 @@ impl PostgresBackend {
 
 impl PostgresBackendBuilder {
     /// Sets a callback that returns the user and password for each new connection. Use it for
-    /// passwords that expire or are rotated. They replace those in the URL. An empty user means the
-    /// user of the URL.
+    /// passwords that expire or are rotated. The returned credentials replace those in the URL. An
+    /// empty user means the user of the URL.
     ///
     /// The callback may take up to 30 seconds. Its error is included in a [`Transient`] error, so
-    /// it must not contain a secret. A rejection by the server is also transient, because the next
-    /// credentials may be valid.
+    /// it must not contain a secret. If the server rejects the credentials, the error is also
+    /// transient, because the callback may return valid ones next time.
     ///
     /// [`Transient`]: lock_core::BackendErrorKind::Transient
     ///
@@ -131,7 +132,7 @@ impl PostgresBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only abandons the connection.
+    /// Dropping the future abandons the connection attempt, and has no other effect.
     pub async fn connect(self) -> Result<PostgresBackend, BackendError> {
         self.connect_boxed().await
     }

@@ -25,7 +25,7 @@ use crate::statement::{self, Layout, Preamble};
 /// # drop(check); }
 /// ```
 #[derive(Clone, Debug)]
-#[must_use = "pass it to `begin_checked`"]
+#[must_use = "a `LockCheck` does nothing until passed to `begin_checked` or `check_statement`"]
 pub struct LockCheck {
     lock: LossHandle,
     idle_limit: Option<Duration>,
@@ -45,8 +45,8 @@ impl LockCheck {
     /// TCP, this also limits how long the server waits for the client to read a response. Default:
     /// the ttl of the lock. If the session already has a shorter limit, that limit is kept.
     ///
-    /// The limit for a client that stops reading requires a server that supports
-    /// `tcp_user_timeout`.
+    /// The server can apply this limit to a client that stops reading a response only if the server
+    /// supports `tcp_user_timeout`.
     ///
     /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock
     /// indefinitely.
@@ -160,17 +160,18 @@ impl PostgresBackend {
     ///
     /// The transaction can still commit after the guard is released. If it stays open after its
     /// lock is released or expires, it keeps that lock busy, as "held by a transaction". `status()`
-    /// and a `Busy` error report its server process if they can, and `fencelock list` omits the
-    /// lock.
+    /// and a `Busy` error report the PostgreSQL process of that transaction if they can identify
+    /// it, and `fencelock list` omits the lock.
     ///
-    /// `fencelock release --force --end-transaction` and `ForceRelease::end_blocker` terminate that
-    /// session. They must run as the session's user or as a member of `pg_signal_backend`.
+    /// `fencelock release --force --end-transaction` and `ForceRelease::end_blocker` terminate the
+    /// session of an open transaction that keeps a lock busy. They must run as the session's user
+    /// or as a member of `pg_signal_backend`.
     ///
     /// A user that only checks locks needs `GRANT SELECT, UPDATE (key) ON fencelock`.
     ///
-    /// In tests with locks in memory, the database has no lock to check. So keep the backend in an
-    /// `Option`, and let tests begin a plain transaction, as the example `bank` does. The example
-    /// `account` shows the check with two processes.
+    /// If your tests use the in-memory backend, the database has no lock to check. So keep the
+    /// `PostgresBackend` in an `Option`, and begin an unchecked transaction when it is `None`, as
+    /// the example `bank` does. The example `account` shows the check with two processes.
     ///
     /// ```no_run
     /// # use lock_postgres::PostgresBackend;
@@ -197,7 +198,8 @@ impl PostgresBackend {
     ///
     /// # Cancel safety
     ///
-    /// The same as that of beginning a transaction with the client library. The lock stays held.
+    /// Dropping the future has the same effect as cancelling the client library's own call that
+    /// begins a transaction. The lock stays held.
     pub async fn begin_checked<S: TransactionSource>(
         &self,
         source: S,
@@ -234,8 +236,8 @@ impl PostgresBackend {
     /// `begin_checked`, including the idle limit.
     ///
     /// Run the statement **first in the transaction**. At isolation levels above `READ COMMITTED`,
-    /// an older snapshot can let the check pass after a release. Set the isolation level with your
-    /// client when you begin the transaction.
+    /// an earlier statement fixes the transaction's database snapshot, so the check could miss a
+    /// release and pass. Set the isolation level with your client when you begin the transaction.
     ///
     /// ```no_run
     /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Client};
@@ -257,7 +259,8 @@ impl PostgresBackend {
     pub fn check_statement(&self, lock: impl Into<LockCheck>) -> Result<CheckStatement, LockError> {
         let check = lock.into();
         if check.isolation.is_some() {
-            let what = "an isolation level in a statement; set it when you begin the transaction";
+            let what = "`with_isolation` with `check_statement`; set the isolation level when you \
+                 begin the transaction";
             let error = BackendError::new(BackendErrorKind::Unsupported, what);
             return Err(LockError::from_backend(check.lock.key(), error));
         }

@@ -57,7 +57,7 @@ impl LockBackend for PostgresBackend {
         let details = self.details(key).await?;
         // Only a migrated table has a queue, and several holders.
         if details.waiters.is_none() {
-            let what = "listing all holders before its table is migrated";
+            let what = "listing all holders until the lock table is migrated";
             let error = BackendError::new(BackendErrorKind::Unsupported, what);
             return Err(error.with_advice("run `fencelock init`"));
         }

@@ -46,7 +46,7 @@ impl Database {
             "{roles} can write to the table, so other users can release locks or block them"
         );
         let advice = format!(
-            "grant the permissions to the user of the locks, and run \
+            "grant the table's permissions to the database user that acquires the locks, and run \
              `REVOKE ALL ON {table} FROM {roles}` as the table's owner"
         );
         Some(Finding::new("access", Verdict::Warning, text, advice))

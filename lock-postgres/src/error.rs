@@ -95,8 +95,8 @@ impl From<Failure> for BackendError {
 pub(crate) fn row_is_locked() -> BackendError {
     BackendError::transient("another transaction has locked the row of this lock, or its table")
         .with_advice(
-            "if this persists, its commit may be waiting for a synchronous standby that is gone, \
-             which `fencelock check` detects",
+            "if this persists, that transaction's commit may be waiting for a synchronous standby \
+             that is gone, which `fencelock check` detects",
         )
 }
 
@@ -115,8 +115,8 @@ pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {
     BackendError::permanent(message)
         .with_cause(BackendErrorCause::MissingTable)
         .with_advice(
-            "create it with `fencelock init`, `PostgresBackend::TABLE` or `create_table`, \
-             or let each replica call `Store::set_up` when it starts",
+            "create it with `fencelock init`, `PostgresBackend::TABLE` or `create_table`, or let \
+             each instance of your application call `Store::set_up` when it starts",
         )
 }
 

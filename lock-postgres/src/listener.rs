@@ -85,8 +85,8 @@ struct Subscriber {
 type Listening = Option<Result<(), BackendError>>;
 
 fn pooled() -> BackendError {
-    let text = "a pooler does not forward wake-ups: name the server itself, with `with_listener` \
-        or `--wakeup-url`";
+    let text = "a pooler does not forward wake-ups: pass the URL of the PostgreSQL server itself \
+         to `with_listener` or `--wakeup-url`";
     BackendError::new(BackendErrorKind::Unsupported, text)
 }
 
@@ -273,7 +273,7 @@ impl Receiver {
                 .await?
         {
             let text = format!(
-                "the database at {} is not the one that has the locks",
+                "the database at {} is not the database that stores the locks",
                 self.server
             );
             return Err(BackendError::permanent(text));

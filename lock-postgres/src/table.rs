@@ -123,8 +123,8 @@ impl Database {
                      user does not find it"
                 ))
                 .with_advice(format!(
-                    "grant USAGE on that schema, and name it with {NAMING}. A second table would \
-                     not exclude its locks"
+                    "grant USAGE on that schema, and name it with {NAMING}. Do not create a second \
+                     table, because each table could grant the same lock"
                 )),
                 None => missing_table("relation \"fencelock\" does not exist"),
             });
@@ -136,8 +136,9 @@ impl Database {
         }
         if has_others {
             warn(&format!(
-                "locks use the table fencelock in the schema {:?}, and do not exclude those in \
-                 {others}: drop the others, or name the right one with {NAMING}",
+                "locks use the table fencelock in the schema {:?}, and do not exclude locks in the \
+                 table of that name in {others}: drop the extra tables, or name the right schema \
+                 with {NAMING}",
                 ours.schema
             ));
         }
@@ -192,7 +193,7 @@ impl Database {
                 let step = format!("`fencelock init` or `PostgresBackend::{constant}`");
                 (
                     refusal.message,
-                    format!("run {step} as a user with this permission"),
+                    format!("run {step} as a user that has the missing permission"),
                 )
             }
             Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => (

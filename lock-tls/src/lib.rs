@@ -113,8 +113,8 @@ impl Settings {
         let key = key.map_err(|_| "the client's key is neither PEM nor DER, or it is encrypted")?;
         let config = builder.with_client_auth_cert(chain, key);
         config.map_err(|_| {
-            "the client's certificate must match its key, and be of X.509 version 3, which \
-             `openssl x509 -req` makes with `-extfile`"
+            "the client's certificate must match its key, and be of X.509 version 3: to create a \
+             version 3 certificate, pass `-extfile` to `openssl x509 -req`"
         })
     }
 }

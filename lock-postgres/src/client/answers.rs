@@ -69,13 +69,13 @@ pub(super) fn cause(error: &Error) -> String {
         text
     } else if text.contains("not valid for name") || text.contains("NotValidForName") {
         format!(
-            "{text}: connect by a name in the certificate, or use sslmode=verify-ca with \
-             sslrootcert"
+            "{text}: connect with a host name that the certificate lists, or use sslmode=verify-ca \
+             with sslrootcert"
         )
     } else if text.contains("UnsupportedCertVersion") {
         format!(
-            "{text}: the server needs a certificate of X.509 version 3, which `openssl x509 -req` \
-             makes with `-extfile`"
+            "{text}: the server needs a certificate of X.509 version 3: to create one, pass \
+             `-extfile` to `openssl x509 -req`"
         )
     } else if text.contains("UnknownIssuer") || text.contains("CaUsedAsEndEntity") {
         format!(

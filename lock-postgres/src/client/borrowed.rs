@@ -78,8 +78,8 @@ async fn run(client: &Client, text: &Text, arguments: &[Argument]) -> Result<Vec
 async fn between_markers(client: &Client, prepare: &str, text: &str) -> Result<Vec<Row>, Failure> {
     let (before, after) = (set_marker(client, prepare), set_marker(client, ""));
     let (before, rows, after) = tokio::join!(biased; before, query(client, text), after);
-    let text = "the connection is in a transaction of the application: \
-                end it, or give the locks connections of their own";
+    let text = "the connection is in a transaction of the application: end the transaction, or use \
+         separate connections for locks";
     match (before, rows, after) {
         (Ok(true), ..) => Err(BackendError::transient(text).into()),
         (_, Err(failure), _) => Err(failure),

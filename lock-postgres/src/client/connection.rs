@@ -102,7 +102,8 @@ impl ClientConnection {
         let before = self.unreplicated.load(Ordering::Acquire);
         let answer = request.await?;
         if self.unreplicated.load(Ordering::Acquire) != before {
-            let text = "the server has committed, but its wait for the standby was cancelled";
+            let text = "the server has committed the request, but its wait for the standby was \
+                 cancelled, so the change may not be replicated";
             return Err(BackendError::unknown(text).into());
         }
         Ok(answer)

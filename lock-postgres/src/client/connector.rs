@@ -360,7 +360,9 @@ fn without_misplaced_password(error: BackendError, user: Option<&str>) -> Backen
     let text = "the server rejects the login of a user with a colon in its name";
     BackendError::new(error.kind(), text)
         .with_cause(error.known_cause())
-        .with_advice("in a URL, write the colon before the password as it is, and not as %3A")
+        .with_advice(
+            "in a URL, separate the user from the password with a literal `:`, not with %3A",
+        )
 }
 
 /// The hosts that may be sent a password without encryption.

@@ -110,7 +110,7 @@ impl AbandonedSessions {
 
 fn too_many(stuck: u64) -> BackendError {
     BackendError::transient(format!(
-        "{stuck} sessions of this process are stuck on the server: check its synchronous standby, \
-         and look for a lock on the table"
+        "{stuck} sessions of this process are stuck on the server: check that the server's \
+         synchronous standby responds, and that no transaction has locked the table fencelock"
     ))
 }

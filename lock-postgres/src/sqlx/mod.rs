@@ -44,8 +44,8 @@ pub trait SqlxPool {
 }
 
 impl PostgresBackend {
-    /// Creates a backend for the database of an sqlx 0.8 or 0.9 pool. Each version has its own
-    /// feature.
+    /// Creates a backend for the database of an sqlx 0.8 or 0.9 pool. Enable the Cargo feature for
+    /// your version of sqlx.
     ///
     /// The backend has its own connections, so it keeps its locks while the pool is exhausted. It
     /// opens them the same way as the pool: with the pool's current options, TLS and

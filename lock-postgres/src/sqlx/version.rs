@@ -101,7 +101,9 @@ impl Driver for Sibling {
                         .with_cause(cause)
                 }
                 // sqlx retries while the server refuses connections, and does not report the cause.
-                (_, Error::PoolTimedOut) => transient(&"no connection in time"),
+                (_, Error::PoolTimedOut) => {
+                    transient(&"timed out while waiting for sqlx to open a connection")
+                }
                 (_, error) => transient(&error),
             })?;
         let (requests, mut queue) = mpsc::unbounded_channel();

@@ -170,7 +170,9 @@ impl Reader {
         let value = String::from_utf8(value).map_err(|_| format!("`{name}` is not UTF-8"))?;
         // Errors quote these values, and would show the password of the second URL.
         if name != "application_name" && value.contains("://") {
-            return Err("separate two URLs with a space".to_owned());
+            return Err(
+                "a parameter contains another URL: separate two URLs with a space".to_owned(),
+            );
         }
         if !matches!(name, "application_name" | "options") && misplaced_password::is_in(&value) {
             return Err(format!(

@@ -94,7 +94,7 @@ pub(super) fn treatment(name: &str, value: &str) -> Option<Treatment> {
         _ if IGNORED.contains(&name) || name.starts_with("pool_") => Treatment::Ignore,
         _ if name.starts_with("options[") && name.ends_with(']') => Treatment::Honour("options"),
         ("target_session_attrs" | "targetServerType", "standby" | "secondary" | "slave") => {
-            Treatment::Refuse("locks need the primary, so remove it")
+            Treatment::Refuse("locks need the primary, so remove this setting")
         }
         ("target_session_attrs" | "targetServerType", _)
         | ("gssencmode" | "gssEncMode", "disable" | "prefer" | "allow")
@@ -105,8 +105,12 @@ pub(super) fn treatment(name: &str, value: &str) -> Option<Treatment> {
         | ("ssl_max_protocol_version", "TLSv1.3") => Treatment::Ignore,
         ("requiressl", _) => Treatment::Refuse("write sslmode=require"),
         ("gssencmode" | "gssEncMode", _) => Treatment::Refuse("write sslmode=require instead"),
-        ("service", _) => Treatment::Refuse("write the service's host, port, user and database"),
-        ("sslpassword", _) => Treatment::Refuse("decrypt the key with `openssl pkey`"),
+        ("service", _) => Treatment::Refuse(
+            "write the service's host, port, user and database in the URL instead",
+        ),
+        ("sslpassword", _) => {
+            Treatment::Refuse("decrypt the client's key file with `openssl pkey` instead")
+        }
         ("require_auth", _) => Treatment::Refuse("write channel_binding=require, or remove it"),
         ("requirepeer" | "replication" | "min_protocol_version", _) => {
             Treatment::Refuse("remove it")

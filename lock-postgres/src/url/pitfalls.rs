@@ -13,7 +13,8 @@ pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
         named.map(|(_, value)| value.as_slice())
     };
     let of_hosts = (values("host").count() > 1).then_some(
-        "`host` is repeated, and unlike psql this client tries the hosts in order: name it once",
+        "`host` is repeated, and unlike psql this client tries the hosts in order: specify `host` \
+         only once",
     );
     let sslmode = values("sslmode").next_back();
     let ssl = values("ssl").filter_map(Mode::of_ssl).max();
@@ -25,11 +26,12 @@ pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
             Some("sslmode=disable turns TLS off, despite sslrootcert=system")
         }
         Some(mode) if mode < Mode::Require && ssl >= Some(Mode::Require) => {
-            Some("this `sslmode` does not require TLS, despite ssl=true")
+            Some("the URL's `sslmode` does not require TLS, despite ssl=true")
         }
-        Some(mode) if mode < Mode::Require && strictest >= Some(Mode::Require) => {
-            Some("`sslmode` is repeated, and the last one does not require TLS: name it once")
-        }
+        Some(mode) if mode < Mode::Require && strictest >= Some(Mode::Require) => Some(
+            "`sslmode` is repeated, and the last one does not require TLS: specify `sslmode` \
+             only once",
+        ),
         _ => None,
     };
     of_hosts

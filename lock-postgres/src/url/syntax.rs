@@ -47,7 +47,8 @@ fn split_url(url: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice
         .unwrap_or(("", url));
     if misplaced_password::is_in_credentials(user) {
         return Err(
-            "a password follows a wrong separator: write postgres://user:password@host/database",
+            "the password seems to come after the wrong separator character: write \
+             postgres://user:password@host/database",
         );
     }
     let (user, password) = user.split_once(':').unwrap_or((user, ""));

@@ -116,7 +116,10 @@ async fn a_waiter_polls_in_the_queue_if_its_listener_is_in_another_database() {
     let backend = backend.with_listener(elsewhere).unwrap();
     take(&backend, &k, &owner()).await;
     let refused = backend.wakeups().unwrap().subscribe(&k, None).await;
-    assert_says(&refused.unwrap_err(), "not the one that has the locks");
+    assert_says(
+        &refused.unwrap_err(),
+        "not the database that stores the locks",
+    );
     let busy = busy(&backend, AcquireRequest::new(&k, &owner(), TTL)).await;
     assert!(busy.place.is_some() && busy.recheck < Some(SECOND));
 }
