@@ -165,8 +165,12 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
 /// fred's settings for a server.
 fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
     let template = server.library.template.as_deref();
-    let database = u8::try_from(server.database)
-        .map_err(|_| Failure::new(FailureKind::Config, "fred supports databases up to 255"))?;
+    let database = u8::try_from(server.database).map_err(|_| {
+        Failure::new(
+            FailureKind::Config,
+            "fred supports only database numbers up to 255",
+        )
+    })?;
     let mut config = Config {
         username: server.username.clone(),
         password: server.password.clone(),

@@ -79,23 +79,27 @@ impl FredBackend {
     /// Sentinel failover, like a backend from [`connect`](Self::connect). It never makes the
     /// application's client reconnect.
     ///
-    /// The client may have sent `SELECT` or `AUTH` after `init`, which its settings do not show. So
-    /// the first call writes a test key over the client's connection, deletes it over the backend's
-    /// connection, and checks that both connections are logged in as the same user. A call fails
-    /// with [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
+    /// The application's client may have changed its database or user with `SELECT` or `AUTH` after
+    /// `init`, which its settings do not show. To detect this, the backend's first call writes a
+    /// test key over the client's connection, deletes it over the backend's connection, and checks
+    /// that both connections are logged in as the same user. A call fails with
+    /// [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
     /// settings of a cluster client are used without this check.
     ///
-    /// **Warning:** A `SELECT` after the backend's first call does not move its locks. Processes
-    /// whose locks are in different databases do not exclude each other.
+    /// **Warning:** If the application's client sends `SELECT` after the backend's first call, the
+    /// backend keeps its locks in the previous database. Processes whose locks are in different
+    /// databases do not exclude each other.
     ///
     /// Renewals run on the caller's runtime, except with a cluster client. If you block that
     /// runtime until a lock's deadline, the lock is lost.
     ///
     /// # If the settings lead elsewhere
     ///
-    /// If the backend's connection has a different database or user, or the server rejects its
-    /// login or the check, the backend logs a warning and sends all requests over the client's
-    /// connection. To avoid this, put the database and the credentials into the client's `Config`.
+    /// The backend's own connection may turn out to have a different database or user than the
+    /// application's client, or the server may reject its login or the commands that compare the
+    /// two connections. In these cases, the backend logs a warning and sends all requests over the
+    /// client's connection. To avoid this, put the database and the credentials into the client's
+    /// `Config`.
     ///
     /// - No request is sent twice, whatever the client's settings say.
     /// - While the client is disconnected, requests go to another client of its pool, or fail. A
@@ -105,8 +109,8 @@ impl FredBackend {
     ///
     /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
     /// also stay on a demoted primary, and grant locks there for as long as that server accepts
-    /// writes. When fred reconnects, it selects the database in its settings again, so later lock
-    /// requests go to that database.
+    /// writes. When fred reconnects, it selects the database in the client's settings, which undoes
+    /// any `SELECT` by the application, so later lock requests go to that database.
     ///
     /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
     /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A

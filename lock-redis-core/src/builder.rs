@@ -109,7 +109,8 @@ impl<C: Client> Builder<C> {
         if self.native && self.min_replicas > 0 {
             return Err(BackendError::new(
                 BackendErrorKind::Unsupported,
-                "waiting for replicas without scripts",
+                "`with_replicas` cannot be combined with `with_native_commands`, because waiting \
+                 for replicas needs scripts: remove one of the two options",
             ));
         }
         let deployment = match &self.servers {

@@ -89,8 +89,9 @@ pub trait ApplicationClient: ExternalConnection {
 
 /// An open connection for subscriptions. Dropping it closes it.
 ///
-/// An outer error means that the connection is unusable. An inner error means that the server
-/// rejected the command. Calls never overlap: each starts after the previous one has returned.
+/// In a nested `Result` from these methods, an outer error means that the connection is unusable,
+/// and an inner error means that the server rejected the command. Calls never overlap: each starts
+/// after the previous one has returned.
 pub trait Subscriber: Send + Sync + 'static {
     /// Subscribes to channels, and returns when the server has confirmed or rejected each
     /// subscription.

@@ -20,7 +20,7 @@ pub const DISTKIT: &str = "distkit-locks:";
 /// The key prefix of the Redis backend of distributed-lock (Rust).
 pub const DISTRIBUTED_LOCK: &str = "distributed-lock:";
 
-/// The key prefix of pottery (Python), with one master.
+/// The key prefix of the Python library pottery, when it uses a single Redis master.
 pub const POTTERY: &str = "redlock:";
 
 /// The key prefix of python-redis-lock (Python).
@@ -35,7 +35,8 @@ pub const PYTHON_REDIS_LOCK: &str = "lock:";
 /// The key prefix of RedLock.net (.NET), with one server and its default key format.
 pub const RED_LOCK_NET: &str = "redlock:";
 
-/// The default key prefix of rueidislock (Go), with a majority of 1.
+/// The default key prefix of the Go library rueidislock, when it is configured with a majority of
+/// 1, so that each lock is a single key.
 pub const RUEIDISLOCK: &str = "rueidislock:0:";
 
 /// Returns the default key prefix of ShedLock (Java) on Redis for the given environment.

@@ -116,9 +116,10 @@ macro_rules! public_types {
         ///
         /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
         ///
-        /// Without the fourth line of the ACL, each release wakes all waiters, and an attempt on a
-        /// lock that other clients hold as readers or as a semaphore fails with
-        /// `LockError::Conflict`. Redis 6.2 then logs a denied command for each client.
+        /// Without the fourth line of the ACL (the sorted-set commands from `+zadd` to `+zscore`),
+        /// each release wakes all waiters, and an attempt on a lock that other clients hold as
+        /// readers or as a semaphore fails with `LockError::Conflict`. Redis 6.2 then logs a denied
+        /// command for each client.
         ///
         /// The first attempt reports a missing permission, even one that only releases or waiters
         /// need. If `+eval` or a permission for shared locks is missing, the error appears only at
@@ -222,9 +223,9 @@ macro_rules! public_types {
             /// - If half of the sentinels or more do not respond, the first connection takes half
             ///   of the connect timeout, and switching to a new primary takes up to 7 s longer. A
             ///   new client then follows the remaining sentinels, which may be outdated.
-            /// - If two servers have the same number of votes, and both claim to be the primary,
-            ///   requests fail with a transient error. If one of the two does not respond, each new
-            ///   connection waits 5 s, so a lock with a ttl below 10 s can be lost.
+            /// - If equally many sentinels report each of two servers, and both claim to be the
+            ///   primary, requests fail with a transient error. If one of the two does not respond,
+            ///   each new connection waits 5 s, so a lock with a ttl below 10 s can be lost.
             ///
             /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
             /// replicas stops granting and renewing locks. Its holders then lose their locks at
@@ -284,9 +285,10 @@ macro_rules! public_types {
             /// counter only matters when that clock goes backwards, for example after a failover.
             /// Choose a longer lifetime if the clock skew between your servers exceeds it.
             ///
-            /// Tokens that are reserved for hand-offs put the counter ahead of the clock by up to
-            /// 64 µs, or by more above 15,000 grants per second. Tokens can go backwards if the
-            /// server loses its data within that time.
+            /// A grant can reserve extra fencing tokens for later hand-offs. This puts the counter
+            /// ahead of the server's clock by up to 64 µs, or by more above 15,000 grants per
+            /// second. Tokens can go backwards if the server loses its data before its clock has
+            /// caught up with the counter.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
@@ -295,8 +297,8 @@ macro_rules! public_types {
             /// Generates fencing tokens without the server's clock, for servers that do not allow
             /// `TIME` in scripts. The counters never expire.
             ///
-            /// Tokens start at 1. Shared locks are not supported, and waiters are not served in
-            /// FIFO order.
+            /// With this option, fencing tokens start at 1. Shared locks are not supported, and
+            /// waiters are not served in FIFO order.
             ///
             /// **Warning:** If the server loses its data, tokens start at 1 again. Either all
             /// processes that share locks must use this option, or none of them.
@@ -396,8 +398,8 @@ macro_rules! public_types {
             ///
             /// The callback may take up to 30 seconds, which do not count towards the connect
             /// timeout. Its error is included in a [`Transient`] error, so it must not contain a
-            /// secret. A rejection by the server is also transient, because the next credentials
-            /// may be valid.
+            /// secret. If the server rejects the credentials, the error is also transient, because
+            /// the callback may return valid ones next time.
             ///
             /// [`Transient`]: lock_core::BackendErrorKind::Transient
             ///
@@ -429,9 +431,9 @@ macro_rules! public_types {
             /// Sets how many replicas must acknowledge a grant before it counts (`WAIT`). Default:
             /// 0.
             ///
-            /// If they do not acknowledge it within a tenth of the ttl, the grant is undone and the
-            /// attempt fails with a transient error. The wait is at most 0.95 s, or half of the
-            /// response timeout if you set one.
+            /// If too few replicas acknowledge a grant within a tenth of the ttl, the grant is
+            /// undone and the attempt fails with a transient error. The wait is at most 0.95 s, or
+            /// half of the response timeout if you set one.
             ///
             /// This option costs a second round trip and a second connection. Grants that arrive
             /// during a `WAIT` share the next `WAIT`, so they take up to two round trips to the
@@ -463,13 +465,14 @@ macro_rules! public_types {
             /// report a missing permission. If subscribing takes longer than a tenth of the ttl or
             /// one second, whichever is shorter, a later attempt reports the missing permission.
             ///
-            /// Locks that use native commands have no fencing tokens and only one ttl: `extend`,
-            /// `renew_for` and [`force_release`](lock_core::ForceRelease::force_release) are
+            /// Locks that use native commands have no fencing tokens, and always keep the ttl with
+            /// which they were acquired. `extend`, `renew_for` and
+            /// [`force_release`](lock_core::ForceRelease::force_release) are
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
             /// `None`. A server that is out of memory rejects their renewals.
             ///
-            /// Elections, `keep_for` and shared locks are not supported either, and waiters are not
-            /// served in FIFO order.
+            /// Native commands do not support elections, `keep_for` or shared locks, and waiters
+            /// are not served in FIFO order.
             ///
             /// **Warning:** Do not use native commands and locks with fencing tokens on the same
             /// key. A resource that checks tokens cannot distinguish a holder without a token from
@@ -482,8 +485,8 @@ macro_rules! public_types {
             /// Connects to the servers.
             ///
             /// Logs a warning if a password is sent over a network unencrypted. If the feature
-            /// `tracing` collects the warnings of the target `fencelock`, this also asks the server
-            /// whether it
+            /// `tracing` is enabled and a subscriber collects warnings for the target `fencelock`,
+            /// this method also asks the server whether it
             #[doc = concat!("[may evict](", stringify!($Backend), "::may_evict) locks,")]
             /// and logs a warning if so.
             ///

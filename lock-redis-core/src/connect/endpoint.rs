@@ -49,7 +49,8 @@ pub struct Endpoint<S> {
     /// Provides the `connect_timeout` of each login. The limit grows after a login times out,
     /// unless the user has set a connect timeout.
     pub login_timeout: LoginTimeout,
-    /// The backoff between logins that fail because of a wrong setting.
+    /// The backoff before the next login, after a login has failed because of a configuration
+    /// error.
     pub login_pauses: LoginPauses,
     /// How long a request waits for a connection that is being opened.
     pub connection_wait: Duration,

@@ -8,16 +8,18 @@ use lock_core::backend::kit::{CredentialsSource, LoginTimeout, Resolver};
 /// with TLS and Sentinel. After each timeout, this limit grows by half, up to 40 s.
 pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a request waits for a connection, unless the builder sets a connect timeout. The wait
-/// ends before the operation timeout, so that the error can say that nothing was sent.
+/// How long a request waits for a connection, unless the builder sets a connect timeout. This is
+/// shorter than the timeout of the whole lock operation, so that the request fails with an error
+/// that says it was never sent, instead of with an unknown outcome.
 pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
 /// The default timeout for a reply. It equals the longest default timeout that `lock-core` gives an
 /// operation on a slow server.
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout for replies that no operation timeout covers: those of a sentinel, and those on the
-/// connection of an application's fred client. A response timeout set in the builder replaces it.
+/// The timeout for replies that the timeout of a lock operation does not cover: replies from a
+/// sentinel, and replies on the connection of an application's fred client. A response timeout set
+/// in the builder replaces it.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The default maximum number of concurrent subscriptions of a backend.

@@ -42,8 +42,8 @@ pub enum FailureKind {
 }
 
 impl Failure {
-    /// Creates a failure. `text` must not contain anything that was sent or received, except for a
-    /// [`FailureKind::ServerError`].
+    /// Creates a failure. `text` must not quote a request or a reply. The exception is a
+    /// [`FailureKind::ServerError`], whose text is the server's error reply.
     #[must_use]
     pub fn new(kind: FailureKind, text: impl Into<String>) -> Self {
         Self {
@@ -56,7 +56,8 @@ impl Failure {
         }
     }
 
-    /// Adds the client library's error, which must not print what was sent or received.
+    /// Adds the client library's error as the source. That error must not print the contents of a
+    /// request or a reply.
     #[must_use]
     pub fn with_source(mut self, source: impl Error + Send + Sync + 'static) -> Self {
         self.source = Some(Arc::new(source));

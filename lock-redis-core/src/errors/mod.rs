@@ -110,7 +110,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
                 Unknown
             };
             let cure = if text.contains("to access") {
-                " (if the user's keys have a prefix, set it with `with_prefix` or `--prefix`)"
+                " (if the user may only access keys with a certain prefix, set that prefix with \
+                 `with_prefix` or `--prefix`)"
             } else {
                 ""
             };
@@ -146,12 +147,12 @@ pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
     let kind = kind_if_not_applied(text);
     let advice = match command {
         _ if kind != BackendErrorKind::Permanent => "",
-        "TIME" => "allow it, or use `without_server_clock` or `--without-server-clock`",
+        "TIME" => "allow this command, or use `without_server_clock` or `--without-server-clock`",
         _ if ["PING", "PUBLISH", "SUBSCRIBE"]
             .iter()
             .any(|name| command.ends_with(*name)) =>
         {
-            "allow it, or use `without_wakeups` or `--without-wakeups`"
+            "allow this command, or use `without_wakeups` or `--without-wakeups`"
         }
         _ => "",
     };

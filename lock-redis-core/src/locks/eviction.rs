@@ -38,7 +38,8 @@ impl<C: Client> Backend<C> {
 
     pub(crate) async fn diagnose_eviction(&self) -> Finding {
         let unknown = |why: &dyn std::fmt::Display| {
-            let advice = "check that maxmemory-policy is noeviction, or give the user +info";
+            let advice = "check that maxmemory-policy is noeviction, or give the user +info so \
+                 that this check can read the policy";
             Finding::new("eviction", Verdict::Unknown, why, advice)
         };
         match self.eviction().await {

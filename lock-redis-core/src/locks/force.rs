@@ -87,7 +87,7 @@ impl<C: Client> Backend<C> {
         if self.is_native() {
             return Err(BackendError::new(
                 BackendErrorKind::Unsupported,
-                "taking a lock from its holder without scripts",
+                "forced releases with `with_native_commands`, because they need scripts",
             ));
         }
         let (fence, (channel, publish)) = (self.fence(key)?, self.wake(key)?);

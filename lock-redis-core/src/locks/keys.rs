@@ -25,7 +25,8 @@ pub(crate) fn check_cluster_key(key: &LockKey) -> Result<(), BackendError> {
     if full.contains('}') && hash_tag(full).is_none() {
         return Err(BackendError::new(
             BackendErrorKind::Invalid,
-            "a cluster cannot store a key that has a `}` but no whole hash tag: leave the brace out, or add a tag",
+            "a cluster cannot store a key that has a `}` but no whole hash tag: remove the `}`, or \
+             add a hash tag such as `{name}`",
         ));
     }
     Ok(())

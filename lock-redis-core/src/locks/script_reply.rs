@@ -85,7 +85,7 @@ impl ScriptReply {
                 Err(error.with_cause(is_string.then_some(BackendErrorCause::Data)))
             }
             "counter" => Err(BackendError::permanent(format!(
-                "the fencing counter {} holds {}; remove it",
+                "the fencing counter {} holds {}; delete that key",
                 Quoted(fence),
                 text(1)
             ))),

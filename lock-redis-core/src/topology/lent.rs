@@ -29,8 +29,8 @@ use crate::locks::scripts;
 use crate::reply::Reply;
 
 /// The drawback of [`Route::Application`], for warnings.
-const SHARING_LIMIT: &str = "locks share the connection of the application's client, \
-    which is not replaced when it hangs or stays on a former primary";
+const SHARING_LIMIT: &str = "locks share the connection of the application's client, and that \
+     connection is not replaced when it hangs or stays on a former primary";
 
 /// The advice on how to get [`Route::Own`].
 const SHARING_ADVICE: &str = "put the database, the user and the password into the \
@@ -147,7 +147,10 @@ impl<C: Client> Routes<C> {
         let is_at_primary =
             |client: &dyn ApplicationClient| client.primary().as_ref() == Some(&primary);
         let Some(client) = connected.find(|client| is_at_primary(*client)) else {
-            let text = format!("the client has not followed the sentinels to {primary} yet");
+            let text = format!(
+                "the application's client is not yet connected to {primary}, which \
+                 the sentinels report as the primary"
+            );
             return Err(Failure::new(FailureKind::NotSent, text));
         };
         let reply = client.send(command).await?;
@@ -202,7 +205,9 @@ impl<C: Client> Connect for Probe<C> {
         if let Err(failure) = routes.send(&["SET", &marker, "probe", "PX", &ttl]).await {
             return match request_to_single_server_failed(&failure).kind() {
                 _ if !failure.is_answer() => Err(not_chosen(&failure)),
-                BackendErrorKind::Permanent => Ok(routes.share(&"the server rejects a test key")),
+                BackendErrorKind::Permanent => Ok(routes.share(
+                    &"the server rejects the test key that identifies the client's database",
+                )),
                 _ => Ok(Probed::NotWritable(not_chosen(&failure))),
             };
         }

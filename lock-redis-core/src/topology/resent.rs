@@ -9,7 +9,8 @@ use crate::topology::repetition::is_release;
 pub(super) fn stop_repeated_release(command: &[&str], failure: Failure) -> Failure {
     let is_sent_on = failure.is_redirection() || failure.is_split();
     if is_sent_on && failure.may_be_resent() && is_release(command) {
-        let text = "no response to the release before its slot moved";
+        let text =
+            "the release got no response, and its key's hash slot has since moved to another node";
         return Failure::new(FailureKind::Disconnected, text);
     }
     failure

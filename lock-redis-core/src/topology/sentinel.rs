@@ -204,7 +204,10 @@ impl<C: Client> Sentinels<C> {
 
 fn disagreement(leaders: &[Address]) -> Failure {
     let names: Vec<_> = leaders.iter().map(Address::to_string).collect();
-    let text = format!("the sentinels disagree: they name {}", names.join(" and "));
+    let text = format!(
+        "the sentinels disagree about the primary: they name {}",
+        names.join(" and ")
+    );
     Failure::new(FailureKind::NotSent, text)
 }
 

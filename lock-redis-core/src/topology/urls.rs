@@ -60,7 +60,8 @@ impl<C: Client> Deployment<C> {
             check_tls::<C>(&sentinel)?;
             if sentinel.database != 0 {
                 return Err(invalid_url(
-                    "sentinels have no databases: write redis://NAME/1 for the primary",
+                    "sentinels have no databases: put the database number in the primary's URL \
+                     instead, as in redis://NAME/1",
                 ));
             }
             Ok(sentinel)
@@ -140,7 +141,7 @@ fn checked<C: Client>(
     check_tls::<C>(&endpoint)?;
     if !endpoint.tls && C::has_certificates(&endpoint.library) {
         return Err(invalid_url(
-            "certificates need TLS: write rediss://host:6379",
+            "certificates are set, but the URL does not enable TLS: write rediss://host:6379",
         ));
     }
     Ok(endpoint)

@@ -20,8 +20,8 @@ const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;
 
 /// Azure and StackExchange.Redis write `host:6380,password=KEY,ssl=True`.
-const SETTING_AS_HOST: &str = "a setting such as `password=` or `ssl=` follows a wrong separator: \
-                               write rediss://:PASSWORD@host:6380, or redis:// without TLS";
+const SETTING_AS_HOST: &str = "a setting such as `password=` or `ssl=` comes after the wrong \
+     separator character: write rediss://:PASSWORD@host:6380, or redis:// without TLS";
 
 /// The servers that a URL refers to.
 pub(crate) enum Target<S> {
@@ -117,7 +117,8 @@ pub(crate) fn parse<S: Clone>(
         .chain(&parameters.sentinel_username);
     if has_password(&shown) || users.any(|user| has_password(user)) {
         return Err(invalid_url(
-            "a password follows a wrong separator: write redis+unix:///path?db=1&pass=PASSWORD",
+            "the password seems to come after the wrong separator character: write \
+             redis+unix:///path?db=1&pass=PASSWORD",
         ));
     }
     let (protocol, may_fall_back) = match parameters.protocol.as_deref() {
@@ -294,7 +295,7 @@ impl Parameters {
             Some(_) => {
                 return Err(invalid_url(
                     "`#` is not allowed here: in a password, write `%23`, such as \
-                     redis://:pass%23word@host, and for the name of a primary \
+                     redis://:pass%23word@host; to name a Sentinel primary, write \
                      `?sentinelServiceName=NAME`",
                 ));
             }
@@ -340,7 +341,8 @@ impl Parameters {
         ];
         if kind != Kind::Sentinel && for_sentinels.iter().any(|value| value.is_some()) {
             return Err(invalid_url(
-                "parameters for sentinels need redis-sentinel://host:26379?sentinelServiceName=NAME",
+                "Sentinel parameters need a Sentinel scheme: write \
+                 redis-sentinel://host:26379?sentinelServiceName=NAME",
             ));
         }
         #[cfg(feature = "tracing")]
@@ -350,7 +352,7 @@ impl Parameters {
             tracing::warn!(
                 target: "fencelock",
                 unknown = self.unknown,
-                "parameters of the Redis URL are unknown and have no effect"
+                "some parameters of the Redis URL are unknown and have no effect"
             );
         }
         Ok(())

@@ -93,9 +93,10 @@ impl<C: Client> Backend<C> {
         match self.take_and_release(key, 1).await {
             Ok(()) => {}
             Err(error) if error.kind() == BackendErrorKind::Permanent => {
-                let advice = "check the password and the prefix. The user needs the keys and \
-                              channels of the prefix, and +evalsha +eval +set +get +getrange +type \
-                              +del +pexpire +pttl +time +publish +subscribe +unsubscribe +ping";
+                let advice = "check the password and the prefix. The user needs access to the keys \
+                     and channels that start with the prefix, and the commands +evalsha +eval +set \
+                     +get +getrange +type +del +pexpire +pttl +time +publish +subscribe \
+                     +unsubscribe +ping";
                 return rights(Verdict::Failed, &error.to_string(), advice);
             }
             Err(error) => return unknown_rights(&error),
@@ -103,7 +104,7 @@ impl<C: Client> Backend<C> {
         if self.is_ordered() && !self.has_queues() {
             let text = "waiters are not served in FIFO order, and locks cannot be shared";
             let advice = "give the user +zadd +zcard +zrangebyscore +zrem +zscore +zcount +zrange \
-                          +pexpireat, and all channels of the prefix";
+                 +pexpireat, and access to all channels that start with the prefix";
             return rights(Verdict::Warning, text, advice);
         }
         if self.has_clock()
@@ -140,6 +141,6 @@ fn unknown_rights(error: &BackendError) -> Finding {
         "rights",
         Verdict::Unknown,
         error,
-        "check again when the server grants locks",
+        "the permissions could not be tested: run the check again when the server can grant locks",
     )
 }

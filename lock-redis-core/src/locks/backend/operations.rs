@@ -231,7 +231,7 @@ impl<C: Client> Backend<C> {
             .with_source(error)),
             Ok(_) => Err(error),
             Err(_) => Err(BackendError::unknown(format!(
-                "{error}; the lock is not released yet"
+                "{error}; undoing the grant failed too, so the lock may still be held"
             ))),
         }
     }

@@ -79,7 +79,7 @@ impl<'a, C: Client> PendingNode<'a, C> {
     /// becomes suspect.
     fn record<T>(self, result: Result<T, Failure>, is_down: bool) -> Result<T, Failure> {
         if result.is_ok() && self.node.demotions.load(Ordering::Relaxed) != self.demotions {
-            let text = "the node lost its slots before the reply arrived";
+            let text = "the cluster node lost its hash slots before the reply arrived";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
         if !is_down && result.as_ref().err().is_none_or(Failure::is_answer) {

@@ -56,12 +56,12 @@ async fn no_lock_is_granted_on_the_old_primary_after_an_ordered_failover() {
     take(&own, &key("a"), &owner()).await;
     assert!(exists(new, "a") && !exists(old, "a"));
     for error in errors_of_all_calls(&sharing, &key("held"), &held).await {
-        assert_error(&error, BackendErrorKind::Transient, "has not followed");
+        assert_error(&error, BackendErrorKind::Transient, "not yet connected");
     }
     // A new backend cannot compare the two connections.
     let late = Backend::from_client(client.clone()).unwrap();
     let error = attempt(&late, &key("b"), &owner()).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "has not followed");
+    assert_error(&error, BackendErrorKind::Transient, "not yet connected");
     assert_eq!(old.cli(&["ROLE"]).array()[0].text(), "master");
     assert_eq!(made(&client, &mut connections).await, 0);
 
