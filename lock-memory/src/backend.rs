@@ -24,14 +24,16 @@ use crate::store::Store;
 /// | another client of the same store, as another process would have it | [`client`](Self::client) |
 /// | the same client again | `clone` |
 ///
-/// No method spawns a task or blocks. Calls wait only during a [`partition`](Self::partition), and
-/// [with latency](Self::with_latency), and only the latter needs a runtime.
+/// No method spawns a task or blocks. A call waits only if a test simulates a
+/// [`partition`](Self::partition) or [latency](Self::with_latency). Only simulated latency needs a
+/// tokio runtime.
 ///
 /// Fencing tokens grow as long as the store lives, and start again with a new store. If the
 /// protected resource outlives the process, use a backend whose tokens survive a restart.
 ///
-/// An expired entry is deleted when its key is used again, or by a sweep during a later grant. So
-/// memory is limited to about twice the largest number of locks that were held at the same time.
+/// An expired entry is deleted when its key is used again, or when a later grant scans for expired
+/// entries. So memory is limited to about twice the largest number of locks that were held at the
+/// same time.
 ///
 /// Methods with a `key: &str` are for tests. They need the whole key, prefix included.
 ///
@@ -67,7 +69,7 @@ impl MemoryBackend {
     }
 
     /// Creates another client of the same store. Faults that a test injects into this client, such
-    /// as a [`partition`](Self::partition), do not affect the other one.
+    /// as a [`partition`](Self::partition), do not affect the new client.
     #[must_use]
     pub fn client(&self) -> Self {
         Self {
@@ -80,7 +82,8 @@ impl MemoryBackend {
     /// Makes each request take `round_trip` on tokio's clock: half before the store applies it, and
     /// half after. Without latency no call yields, which hides the races of a real store.
     ///
-    /// It applies to this client, its clones, and each later [`client`](Self::client) of them.
+    /// The latency applies to this client and its clones, and to each client that you create from
+    /// them later with [`client`](Self::client).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -121,8 +124,8 @@ impl MemoryBackend {
     ///
     /// `key` is the whole key, including the prefix.
     ///
-    /// A holder notices the loss at its next renewal. In a test, let the work last longer than
-    /// that, or shorten the ttl.
+    /// A holder notices the loss at its next renewal. So a test must keep the holder working until
+    /// that renewal, or shorten the ttl to make it happen sooner.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -202,8 +205,8 @@ impl MemoryBackend {
 
     /// Makes the next request of this client fail with `error`, without applying it.
     ///
-    /// A request is an attempt, a batch of renewals, a release or an inspection. If this is called
-    /// again before the next request, the request after that fails too.
+    /// A request is an attempt, a batch of renewals, a release or an inspection. Failures are
+    /// queued: calling this method twice makes the next two requests fail.
     ///
     /// ```
     /// # use lock_memory::{MemoryBackend, lock_core::*};
@@ -269,8 +272,8 @@ impl MemoryBackend {
     }
 
     /// Disconnects this client from the store until [`heal`](Self::heal) is called. Requests are
-    /// not applied and get no response, so they time out. No wake-up arrives. The methods for tests
-    /// still work.
+    /// not applied and get no response, so they time out. No wake-up arrives. Methods that tests
+    /// use to change the store directly, such as `evict`, still work.
     ///
     /// See the example of the crate `lock-memory`.
     pub fn partition(&self) {

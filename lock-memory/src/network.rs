@@ -111,7 +111,9 @@ impl Faults {
             Some(Fault::Fail(error)) => Err(error),
             Some(Fault::LoseReply) => {
                 apply();
-                Err(BackendError::unknown("the test lost the reply"))
+                Err(BackendError::unknown(
+                    "the reply was dropped to simulate a fault (`lose_next_reply`)",
+                ))
             }
         }
     }

@@ -71,7 +71,7 @@ impl Shard {
 
 /// Wake-ups for waiters of one key.
 #[derive(Default)]
-#[must_use = "`send` wakes the waiters"]
+#[must_use = "the waiters are not woken until `send` is called"]
 pub(crate) struct PendingWakeups {
     /// For the waiters at the front of the queue.
     pub(crate) leading: Vec<Signal>,
