@@ -35,15 +35,17 @@ use crate::locks::{Store, longest};
 ///
 /// A backend has one connection, to the first member that responds. It switches to another member
 /// when the current member is down, is unresponsive or has no leader, and logs in again when its
-/// login token has expired. A login may take 5 s, and more after a timeout.
+/// login token has expired. The timeout of a login is 5 s at first, and grows each time a login
+/// times out.
 ///
-/// `etcd grpc-proxy` sends keep-alives twice a second. Behind it, a renewal or an attempt can take
-/// 0.5 s longer, and a contended lock changes hands about twice a second.
+/// `etcd grpc-proxy` sends the keep-alives of etcd leases only twice a second. So if the client
+/// connects through that proxy, a renewal or an attempt can take 0.5 s longer, and a contended lock
+/// changes hands about twice a second.
 ///
 /// # Requests
 ///
-/// The requests of an operation are sent sequentially, and must all fit into its timeout. Each
-/// request reads all holders of its lock.
+/// An operation, such as an attempt, sends its requests sequentially, and all of them must finish
+/// within the operation timeout. Each request reads all holders of its lock.
 ///
 /// | Operation | Requests | Writes |
 /// |---|---:|---:|
@@ -57,34 +59,36 @@ use crate::locks::{Store, longest};
 /// A waiter enters the queue with one write. While it waits, it sends two or three small requests a
 /// second, and writes nothing.
 ///
-/// `extend` moves the entry to a new lease, which lasts for at least one whole ttl. After etcd has
-/// elected a new leader, the next renewal of each lock also moves its entry to a new lease, with
-/// two writes.
+/// `extend` attaches the entry to a new etcd lease, which lasts for at least one whole ttl. After
+/// etcd has elected a new leader, the next renewal of each lock also attaches its entry to a new
+/// etcd lease, which takes two writes.
 ///
 /// # Failures
 ///
 /// - etcd revokes at most 1,000 leases a second. So freeing a dead holder's locks takes at least
 ///   one more second per 1,000 locks.
 /// - If the database is full, holders lose their locks when etcd elects a new leader. Before etcd
-///   3.4.20 and 3.5.7 they lose them even without an election. There is no second holder.
+///   3.4.20 and 3.5.7 they lose them even without an election. In neither case does a lock get two
+///   holders at once.
 /// - If another program keeps data below `<folder><lock>/`, attempts fail with
 ///   `LockError::Conflict`, and the data is not changed.
-/// - Fencing tokens come from the cluster's revision, which a restore from a backup rolls back.
+/// - Fencing tokens come from the cluster's revision, which a restore from a backup rolls back. So
+///   tokens can repeat after a restore.
 ///
 /// # `etcdctl lock` and the Go client
 ///
 /// - `etcdctl lock` and etcd's Go client wait for all fencelock holders, readers included. For
 ///   fencelock, the lock is busy while one of those clients holds it or waits for it.
-/// - They overtake the waiters of fencelock. At high latency, a single such client that locks in a
-///   loop can starve those waiters.
+/// - Those clients overtake the waiters of fencelock. At high latency, a single such client that
+///   locks in a loop can starve those waiters.
 /// - A forced release removes the holder, and leaves the waiters of those clients in their queue.
-/// - Their locks do not move to a new lease after an election, so an old leader of etcd that was
-///   frozen can revoke them.
-/// - etcd's locks cover all keys below their path. So the lock `a` is busy while a lock in the
-///   folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a fencelock client with
-///   `etcd://host/locks/a/`. It is also busy while a scheduled job keeps a note (a helper entry
-///   with the state of its runs) in that folder. A forced release of `a` removes neither the nested
-///   lock nor the note.
+/// - Unlike fencelock, those clients do not attach their locks to a new etcd lease after etcd has
+///   elected a new leader. So a former leader that resumes after a freeze can revoke their locks.
+/// - etcd's locks cover all keys below their path. So with `etcd://host/locks/`, the lock `a` is
+///   busy while a lock in the folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a
+///   fencelock client with `etcd://host/locks/a/`. The lock `a` is also busy while a scheduled job
+///   keeps an entry with the state of its runs in that folder. A forced release of `a` removes
+///   neither the nested lock nor the job's entry.
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,
@@ -135,7 +139,8 @@ impl EtcdBackend {
         Self::builder(url).connect_lazy()
     }
 
-    /// Makes waiters poll. They use no watch, and do not join the FIFO queue.
+    /// Makes waiters poll. They open no etcd watch, and do not join the FIFO queue that is kept in
+    /// etcd.
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.wakeups = None;

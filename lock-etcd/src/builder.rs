@@ -14,7 +14,8 @@ use crate::locks::Store;
 use crate::url::Url;
 use crate::watch::Watches;
 
-/// Connects an [`EtcdBackend`]. [`EtcdBackend::builder`] creates it.
+/// A builder that configures and connects an [`EtcdBackend`]. Get the builder from
+/// [`EtcdBackend::builder`].
 ///
 /// The [URL](crate::guide#urls) has these parts:
 ///
@@ -57,12 +58,13 @@ impl EtcdBackend {
 }
 
 impl EtcdBackendBuilder {
-    /// Calls `ask` for the user and password at each login, to support password rotation. They
-    /// replace those in the URL. An empty user means the user in the URL.
+    /// Calls `ask` for the user and password at each login, to support password rotation. The
+    /// returned values replace the credentials in the URL. If `ask` returns an empty user name, the
+    /// user in the URL is used.
     ///
     /// The callback may take up to 30 seconds. Its error becomes part of a [`Transient`] error, so
-    /// it must not contain a secret. A login that etcd rejects is transient too, because the next
-    /// credentials may be right.
+    /// it must not contain a secret. If etcd rejects the login, that error is transient too,
+    /// because the next call of the callback may return valid credentials.
     ///
     /// [`Transient`]: lock_core::BackendErrorKind::Transient
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self

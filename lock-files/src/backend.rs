@@ -29,8 +29,8 @@ use crate::format::Content;
 /// tries.
 const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 
-/// Locks in the files of one directory, for the processes of one machine. Clones share the named
-/// pipe on which they receive wake-ups.
+/// A lock backend that stores locks as files in one directory, for the processes of one machine.
+/// Clones share the named pipe on which they receive wake-ups.
 ///
 /// ```no_run
 /// # use {lock_core::Locks, lock_files::FileBackend};
@@ -43,13 +43,14 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 ///
 /// The [guide](crate::guide) says how to choose the directory.
 ///
-/// A request locks one file with `flock` for some microseconds, on the caller's thread. While a
-/// stopped process has that `flock`, the calls of other processes for the lock fail with a
-/// transient error. On Unix, a release wakes the waiters through named pipes.
+/// A request locks one file with `flock` for some microseconds, on the caller's thread. If a
+/// process is suspended while it holds that `flock`, the calls of other processes for the same lock
+/// fail with a transient error. On Unix, a release wakes the waiters through named pipes.
 ///
 /// # Clocks and reboots
 ///
-/// Entries expire by the boot clock, which cannot be set, and keeps running during a suspend.
+/// Expiry is measured with the boot clock (the time since the machine booted). That clock cannot be
+/// set, and keeps running while the machine is suspended.
 ///
 /// | Situation | Result |
 /// |---|---|
@@ -60,8 +61,9 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// | a power failure | entries that last more than 10 minutes survive it, because they are synced to disk before the call returns. Shorter ones may be lost |
 /// | no `/proc`, a sandbox with a boot id of its own, or Windows | the wall clock decides, as after a reboot. Without `/proc`, a warning says so |
 ///
-/// Fencing tokens continue from the lock's file, and start from the wall clock once that file is
-/// deleted. The age of a holder in `fencelock status --all` also comes from the wall clock.
+/// A new fencing token is greater than the last token that is stored in the lock's file. If that
+/// file was deleted, the next token is derived from the wall clock. The age of a holder in
+/// `fencelock status --all` also comes from the wall clock.
 ///
 /// # Damaged and missing files
 ///
@@ -80,8 +82,8 @@ const LIST_TRIES: (u32, Duration) = (100, Duration::from_millis(1));
 /// # Other systems
 ///
 /// On macOS, the first client runs `/usr/sbin/sysctl` to get the boot ID. On Windows, waiters poll
-/// and are served in no particular order, permissions and hard links are not checked, and no file
-/// is deleted.
+/// and are served in no particular order, permissions and hard links are not checked, and the files
+/// of old locks are never deleted.
 #[derive(Clone)]
 pub struct FileBackend {
     pub(crate) client: Arc<Client>,

@@ -27,16 +27,17 @@ pub struct FileBackendBuilder {
 }
 
 impl FileBackend {
-    /// Opens the locks in `directory`. A missing directory is created, for this user only.
+    /// Creates a backend that keeps its locks in `directory`. A missing directory is created, with
+    /// access for the current user only.
     ///
     /// # Errors
     ///
-    /// [`Invalid`](BackendErrorKind::Invalid) for an empty path or a URL, and otherwise as
-    /// [`FileBackendBuilder::connect`].
+    /// [`Invalid`](BackendErrorKind::Invalid) if `directory` is empty or is a URL. The other errors
+    /// are the same as for [`FileBackendBuilder::connect`].
     ///
     /// # Cancel safety
     ///
-    /// The directory may or may not have been created.
+    /// If the future is dropped, the directory may or may not have been created.
     ///
     /// ```
     /// # use lock_files::{FileBackend, lock_core::Locks};
@@ -78,15 +79,15 @@ impl FileBackend {
 }
 
 impl FileBackendBuilder {
-    /// For `fencelock::Connector`, which gives credentials to all stores. File locks need no
-    /// credentials, so this method does nothing.
+    /// Does nothing, because file locks need no credentials. The method exists because
+    /// `fencelock::Connector` calls it on the builder of every store.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self
     }
 
-    /// Creates the directory if it is missing, checks it, and deletes the files of old locks if a
-    /// cleanup is due.
+    /// Creates the directory if it is missing, and checks that it is safe for locks. Also deletes
+    /// the files of old locks if the periodic cleanup is due.
     ///
     /// # Errors
     ///
@@ -98,7 +99,7 @@ impl FileBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// The directory may or may not have been created.
+    /// If the future is dropped, the directory may or may not have been created.
     pub async fn connect(self) -> Result<FileBackend, BackendError> {
         let backend = self.connect_lazy()?;
         backend.client.directory.prepare()?;
@@ -110,8 +111,8 @@ impl FileBackendBuilder {
         Ok(backend)
     }
 
-    /// Returns a backend that checks its directory at its first call. Only an attempt or a
-    /// subscription creates it.
+    /// Returns a backend that checks its directory at its first call. A missing directory is
+    /// created only by an attempt to acquire a lock, or by a subscription to wake-ups.
     ///
     /// # Errors
     ///

@@ -15,7 +15,8 @@ use crate::lease::is_dns_label;
 use crate::store::Leases;
 use crate::turns::Turns;
 
-/// Locks on the Leases of one namespace. See the [guide](crate::guide).
+/// A lock backend that stores locks in the Kubernetes Lease objects of one namespace. See the
+/// [guide](crate::guide).
 ///
 /// ```
 /// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
@@ -37,33 +38,37 @@ use crate::turns::Turns;
 /// | has `resourceNames` | It must list the Lease of each lock, the helper Leases of each job, and those that `fencelock check` takes |
 /// | lacks `create`, or the quota of Leases is full | A lock works only if its Lease exists, so create that from a manifest without a `spec` |
 ///
-/// A key that is a valid name, such as `shop-operator`, is the name of its Lease. `docs/formats.md`
-/// in the repository describes the other names.
+/// If a lock's key is a valid Kubernetes name, such as `shop-operator`, its Lease has the same
+/// name. `docs/formats.md` in the repository describes how the Leases of other keys are named.
 ///
-/// If no Lease can be created, `fencelock check` fails. Everything that needs a new helper Lease
-/// (an extra Lease that belongs to a lock) fails too: `once_per`, listing the candidates of an
-/// election, and the claim with which an overtaken waiter asks other clients to let it go first.
+/// If no Lease can be created, `fencelock check` fails. These features fail too, because they
+/// create helper Leases in addition to the lock's own Lease: `once_per`, listing the candidates of
+/// an election, and the request of an overtaken waiter that other clients let it go first.
 ///
-/// Without `create`, the client cannot read the server's clock either, because that takes a dry run
-/// of a create. It warns once. To replace a dead holder, a caller then needs a wait that is longer
-/// than the ttl. A new process does not see that a `keep_for`, or a helper entry with the state of
-/// a scheduled job, has expired, and fencing tokens can repeat after a restore from a backup.
+/// The client reads the server's clock by creating a Lease as a dry run. So if its Role lacks the
+/// verb `create`, it cannot read that clock, and logs one warning. This has three effects:
+///
+/// - To get the lock of a dead holder, a caller must wait for longer than the ttl.
+/// - A new process does not see that an entry has expired, such as a lock that was kept with
+///   `keep_for`, or an entry with the state of a scheduled job.
+/// - Fencing tokens can repeat after a restore from a backup.
 ///
 /// # Load on the API server
 ///
-/// A waiter watches the Lease. It reads once after each write of the holder, and otherwise every
-/// 15 s. With the library's default renewals, one lock causes these requests:
+/// A waiter watches the Lease. It reads the Lease once after each write of the holder, and every
+/// 15 s if there is no write. With the library's default renewals, one lock causes these requests:
 ///
 /// | An hour of | With a ttl of 30 s | With a ttl of 15 s |
 /// |---|---|---|
 /// | holding | 360 writes | 720 writes |
 /// | waiting | 360 reads and up to 60 dry runs | 720 reads and up to 60 dry runs |
 ///
-/// Each watch has its own connection. Beyond 256 watches of one backend, further waiters poll every
-/// 2 s, without a warning, and try to get a watch once a minute.
+/// Each watch has its own connection. If a backend already has 256 watches, further waiters poll
+/// every 2 s, without a warning, and try to get a watch once a minute.
 ///
-/// After status 429, the client sends fewer requests at a time. It honours `Retry-After` for up to
-/// 10 s, or for a second if a renewal may be waiting.
+/// After a response with HTTP status 429 (Too Many Requests), the client sends fewer concurrent
+/// requests. It waits as long as the `Retry-After` header asks, but at most 10 s. If the wait could
+/// delay the renewal of a lock, it waits at most 1 s.
 ///
 /// # Failures
 ///
@@ -72,8 +77,9 @@ use crate::turns::Turns;
 ///   wall clock was ahead, that adds to the delay, but no process waits longer than one ttl.
 /// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. If the
 ///   `spec` has a `renewTime`, this library sees a wrong holder too.
-/// - The application's own client may retry a request. So each write that it reports as failed has
-///   an unknown outcome, even a rejected one.
+/// - A Kubernetes client that the application passes to `new` may retry a request internally. So
+///   each write that it reports as failed has an unknown outcome. Even if the server rejected the
+///   write, an earlier try may have been applied.
 #[derive(Debug)]
 pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
 
@@ -87,10 +93,11 @@ impl KubernetesBackend {
     /// server and the credentials, and returns the response with its body unread. The backend
     /// never reconnects or reconfigures the client.
     ///
-    /// **Warning:** the client may retry requests, so a rejected release may have been applied. If
-    /// a holder has lost its lock unnoticed, and others have written the Lease four times since,
-    /// `run` logs a warning and does not return `Lost`. A backend that was created from a URL
-    /// reports that loss.
+    /// **Warning:** the provided client may retry requests internally, so a release that is
+    /// reported as rejected may have been applied by an earlier try. If other clients have written
+    /// the Lease four times since, the backend cannot tell that case from a lock that was lost
+    /// before the release. So for such a loss, `run` only logs a warning, and does not return
+    /// `Lost`. A backend that was created from a URL does report the loss.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;
@@ -138,7 +145,8 @@ impl KubernetesBackend {
 
     /// Sets the *margin*: the tolerated clock skew between the API servers. Default: 2 s.
     ///
-    /// **Warning:** with a greater skew, a lock can have two holders.
+    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
+    /// two holders.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to the attempt
     /// that triggers the read.
@@ -147,14 +155,16 @@ impl KubernetesBackend {
         Self(self.0.with_margin(margin))
     }
 
-    /// Ignores the clocks of the API servers: an entry expires only after this client has watched
-    /// it for its whole ttl. A single attempt then never gets the lock of a holder that died.
+    /// Ignores the clocks of the API servers: this client treats an entry as expired only after it
+    /// has seen the entry go unrenewed for a whole ttl. So a caller that makes a single attempt and
+    /// does not wait never gets the lock of a holder that died.
     ///
-    /// If all clients use this, clock skew between the servers cannot cause a second holder.
+    /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use this option for scheduled jobs. A new process must wait for the
-    /// whole duration of a `keep_for`, even if that has already passed, and `once_per` fails with
-    /// `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use this option for scheduled jobs. A new process cannot tell how old an
+    /// entry is. So it must wait for the whole duration of a `keep_for`, even if that time has
+    /// already passed. It also mistakes the expired entries of a job's earlier runs for current
+    /// ones, so `once_per` fails with `LockError::Invalid` after six periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

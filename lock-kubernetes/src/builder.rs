@@ -11,7 +11,7 @@ use crate::backend::{KubernetesBackend, checked_namespace};
 use crate::client::{Cluster, OwnClient};
 use crate::store::Leases;
 
-/// The settings of a [`KubernetesBackend`] with a client of its own.
+/// The settings of a [`KubernetesBackend`] that creates its own Kubernetes client.
 ///
 /// The credentials come from the kubeconfig file or the service account, so
 /// `Connector::with_credentials` has no effect. A kubeconfig file with `insecure-skip-tls-verify`
@@ -46,8 +46,8 @@ impl KubernetesBackend {
 }
 
 impl KubernetesBackendBuilder {
-    /// For `fencelock::Connector`, which gives a password to all stores. This store takes no
-    /// password, so this method does nothing.
+    /// Does nothing, because this store takes no password. The method exists because
+    /// `fencelock::Connector` calls it on the builder of every store.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self
@@ -66,7 +66,7 @@ impl KubernetesBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// It changes nothing in the cluster.
+    /// Dropping the future is safe, because connecting changes nothing in the cluster.
     pub async fn connect(self) -> Result<KubernetesBackend, BackendError> {
         self.connect_boxed().await
     }

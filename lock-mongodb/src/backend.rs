@@ -34,23 +34,24 @@ use crate::url::Url;
 ///
 /// # Requests
 ///
-/// A backend has up to 32 connections for its commands, and two to monitor each member. A command
-/// that finds no idle connection logs in first, which takes several more round trips.
+/// A backend has up to 32 connections for its commands, and two more per member of the deployment
+/// to monitor that member. If no connection is idle, a command first opens a new one and logs in,
+/// which takes several more round trips.
 ///
-/// Reads that are ready together share a command, and so do writes. The server applies the
-/// statements of a command sequentially, so the timeout of a renewal must cover the writes for all
-/// locks that are renewed with it. Reads are linearizable, so an attempt for a busy lock costs
-/// about as much as a write.
+/// Reads that are pending at the same time are batched into one command, and so are writes. The
+/// server applies the statements of a command sequentially, so the timeout of a renewal must cover
+/// the writes for all locks in the same batch. Reads are linearizable, so an attempt for a busy
+/// lock costs about as much as a write.
 ///
-/// While a backend has waiters, one change stream wakes them. It reports the writes of all locks at
-/// first, and after about 10 s only the writes of the locks that the process waits for.
+/// While a backend has waiters, one change stream wakes them. The stream reports the writes of all
+/// locks at first, and after about 10 s only the writes of the locks that the process waits for.
 ///
 /// # Failures
 ///
 /// - If a request gets no response, is denied or fails with an unknown error, the backend replaces
-///   its driver client, and calls `with_credentials` again.
-/// - If the primary has no majority, attempts time out, and held locks are lost at their deadlines.
-///   `fencelock check` names the cause.
+///   its driver client, and calls the callback of `with_credentials` again.
+/// - If the primary cannot reach a majority of the members, attempts time out, and held locks are
+///   lost at their deadlines. `fencelock check` names the cause.
 /// - If the server of a URL with `directConnection=true` becomes a secondary, calls fail.
 #[derive(Debug)]
 pub struct MongodbBackend(RecordBackend<Store>);
@@ -117,7 +118,8 @@ impl MongodbBackend {
     ///
     /// # Cancel safety
     ///
-    /// The collection may or may not exist. You may call it again.
+    /// If the future is dropped, the collection may or may not have been created. It is safe to
+    /// call this method again.
     pub async fn create_collection(&self) -> Result<(), BackendError> {
         self.create_collection_boxed().await
     }
@@ -135,7 +137,7 @@ impl MongodbBackend {
     }
 }
 
-/// Connects a [`MongodbBackend`]. `Debug` does not print the URL.
+/// A builder that configures and connects a [`MongodbBackend`]. `Debug` does not print the URL.
 ///
 /// The driver parses the [URL](crate::guide#urls). Without a database in it, the locks are in the
 /// database `fencelock`. The databases `admin`, `config` and `local` are rejected.
@@ -161,8 +163,8 @@ pub struct MongodbBackendBuilder {
 
 impl MongodbBackendBuilder {
     /// Calls `ask` for the user and password at the start, and again after the server has rejected
-    /// a login or denied a permission. An empty user means the user in the URL. The callback's
-    /// error must not contain a secret.
+    /// a login or denied a permission. If `ask` returns an empty user name, the user in the URL is
+    /// used. The callback's error must not contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,

@@ -32,29 +32,32 @@ use crate::url::{Mode, Url};
 ///
 /// # Connections
 ///
-/// A backend has one connection, up to eight under load, and up to ten more for its waiters. Writes
-/// that are ready together, such as renewals, share a statement, up to 128 at a time. A login may
-/// take 15 s, and more after a timeout.
+/// A backend has one connection, up to eight under load, and up to ten more for its waiters. Up to
+/// 128 writes that are pending at the same time, such as renewals, are batched into one statement.
+/// The timeout of a login is 15 s at first, and grows each time a login times out.
 ///
 /// If the server rejects a login because it has too many connections, the rejected process closes
 /// the connections of its own waiters. The waiters of other processes keep their connections.
 ///
 /// The client disconnects from a server that is `read_only`, even if its account could still write
-/// there, and from a server that returns an unknown error code. Each write reads `read_only`, so
-/// with `binlog_format=STATEMENT` the server logs a warning for each write. Replicas still get the
-/// same rows. `ROW` and `MIXED` cause no warning.
+/// there, and from a server that returns an unknown error code. Each write statement checks the
+/// variable `read_only`. With `binlog_format=STATEMENT`, that makes the server log a warning for
+/// each write, although replicas still get the same rows. The formats `ROW` and `MIXED` cause no
+/// warning.
 ///
 /// A request waits one second for a locked row or table, and then fails with a transient error.
 ///
 /// # Waiters
 ///
-/// A waiter queues in `GET_LOCK`, and writes nothing. The row still decides the holder, so a fault
-/// in the queue can delay a grant, but cannot cause a second holder. The first waiter learns of a
-/// release immediately, or within 250 ms.
+/// Waiters form a queue by blocking in the server's `GET_LOCK` function, and write nothing. Only
+/// the lock's row in the table decides who the holder is, so a fault in the queue can delay a
+/// grant, but cannot cause a second holder. The first waiter learns of a release immediately, or at
+/// the latest within 250 ms.
 ///
-/// - A holder that had to wait can keep its connection, to signal its release to the next waiter.
-///   Holders keep at most two of the waiters' connections.
-/// - A waiter can be overtaken until its connection is open.
+/// - A holder that had to wait can keep the connection on which it waited, to signal its release to
+///   the next waiter. At most two of the ten connections for waiters are kept in this way.
+/// - A waiter joins the queue only when its connection is open. Until then, later waiters can
+///   overtake it.
 /// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll outside the
 ///   queue.
 /// - If MariaDB's `max_statement_time` interrupts the wait, the waiter goes to the end of the
@@ -67,8 +70,8 @@ pub struct MysqlBackend(pub(crate) OrderedRecords);
 lock_record::forward_backend!(MysqlBackend);
 
 impl MysqlBackend {
-    /// The statement that creates the table, for a migration. A table with another layout is
-    /// rejected.
+    /// The SQL statement that creates the table of the locks, for use in the application's schema
+    /// migrations. The backend rejects a table with a different layout.
     pub const TABLE: &str = DEFINITION;
 
     /// Connects to the database at [`url`](crate::guide#urls).
@@ -124,7 +127,8 @@ impl MysqlBackend {
     ///
     /// # Cancel safety
     ///
-    /// The table may or may not exist. You may call it again.
+    /// If the future is dropped, the table may or may not have been created. It is safe to call
+    /// this method again.
     pub async fn create_table(&self) -> Result<(), BackendError> {
         self.create_table_boxed().await
     }
@@ -149,7 +153,7 @@ impl MysqlBackend {
     }
 }
 
-/// Connects a [`MysqlBackend`]. `Debug` does not print the URL.
+/// A builder that configures and connects a [`MysqlBackend`]. `Debug` does not print the URL.
 ///
 /// # URLs
 ///
@@ -164,17 +168,18 @@ impl MysqlBackend {
 /// | `ssl-cert`, `ssl-key` | the client's certificate and its private key |
 /// | `user`, `password` | override the user and password before the host |
 ///
-/// In the URLs of other clients, the settings for pools, timeouts and character sets are ignored. A
-/// setting for TLS is either applied, or the URL is rejected with an error that names the setting.
+/// A URL that was written for another MySQL client library is accepted too. Its settings for pools,
+/// timeouts and character sets are ignored. Each of its TLS settings is either applied, or rejected
+/// with an error that names the setting.
 ///
 /// MariaDB's login plugin `ed25519` works. The plugin `mysql_clear_password` needs a Unix socket,
 /// or an `ssl-mode` that requires TLS.
 ///
 /// # TLS
 ///
-/// The page "Stores" (`fencelock::guide::stores`) has a table of all modes. Unlike in sqlx,
-/// `required` always checks the certificate. So it needs `ssl-ca` if the server uses the
-/// certificate that MySQL generates for itself.
+/// The page "Stores" (`fencelock::guide::stores`) has a table of all TLS modes. Unlike in sqlx,
+/// `ssl-mode=required` always verifies the server's certificate. So that mode needs `ssl-ca` if the
+/// server uses the certificate that MySQL generates for itself.
 ///
 /// After a failed TLS handshake the client backs off, because the server blocks a host after 100
 /// failed handshakes. The delay doubles up to 15 minutes, so it can take that long to notice a
@@ -188,8 +193,9 @@ pub struct MysqlBackendBuilder {
 }
 
 impl MysqlBackendBuilder {
-    /// Calls `ask` for the user and password at each login, to support password rotation. An empty
-    /// user means the user in the URL. The callback's error must not contain a secret.
+    /// Calls `ask` for the user and password at each login, to support password rotation. If `ask`
+    /// returns an empty user name, the user in the URL is used. The callback's error must not
+    /// contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
     where
         R: Future<Output = Result<(String, String), E>> + Send + 'static,
@@ -199,8 +205,8 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// Sets the maximum clock skew between the servers of a failover. Default: 2 s. The lock of a
-    /// dead holder stays busy for up to this time after its ttl.
+    /// Sets the maximum clock skew between the old and the new primary in a failover. Default: 2 s.
+    /// The lock of a dead holder stays busy for up to this time after its ttl.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to the attempt
     /// that triggers the read.

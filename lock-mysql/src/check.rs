@@ -7,26 +7,32 @@ use crate::backend::MysqlBackend;
 use crate::table::{Hex, NOW};
 
 impl MysqlBackend {
-    /// Returns the statement that checks a lock in a transaction of any client. `lock` is
-    /// `guard.loss()` or `term.loss()`.
+    /// Returns an SQL statement that checks whether a lock is still held. Run the statement in your
+    /// own transaction, with any MySQL client library. For `lock`, pass `guard.loss()`, or
+    /// `term.loss()` for the leader of an election.
     ///
-    /// If the statement's `verdict` returns `Ok`, no other holder gets the lock before the
-    /// transaction ends. If the checked lock is a read lock, no writer gets the lock until then.
-    /// The transaction must be on the server of the locks.
+    /// Pass the result of the query to the statement's `verdict` method. If that returns `Ok`, no
+    /// other holder gets the lock before the transaction ends. If the checked lock is a read lock,
+    /// no writer gets the lock until then. The transaction must run on the server that stores the
+    /// locks.
     ///
-    /// Run it **just before `COMMIT`**. It locks the row, so renewals fail meanwhile, and a long
-    /// transaction could lose its lock. A release fails after 1 s, and finishes in the background
-    /// after the transaction. For a semaphore, `verdict` returns [`LockError::Unsupported`].
+    /// Run the statement **just before `COMMIT`**. It takes a row lock on the lock's entry, so
+    /// renewals fail until the transaction ends, and the holder could lose the lock during a long
+    /// transaction. A release during that time returns an error after 1 s, and finishes in the
+    /// background after the transaction. For a semaphore, `verdict` returns
+    /// [`LockError::Unsupported`].
     ///
     /// With MariaDB's `innodb_snapshot_isolation`, use `READ COMMITTED`. Otherwise a renewal after
     /// the transaction's first read makes the check fail with error 1020.
     ///
-    /// **Warning:** a holder that freezes after the check blocks the lock until its session ends.
-    /// The [guide](crate::guide#check-a-lock-in-your-transaction) says what to set.
+    /// **Warning:** if a holder freezes between the check and `COMMIT`, no client can get the lock
+    /// until the database session of that holder ends. The
+    /// [guide](crate::guide#check-a-lock-in-your-transaction) shows how to set an idle timeout for
+    /// such sessions.
     ///
-    /// Once the ttl of such a blocked lock has passed, `status` shows it as free, but attempts fail
-    /// with error 1205 (lock wait timeout). A forced release does not help. Find the session in
-    /// `information_schema.innodb_trx`, and `KILL` it.
+    /// If a frozen holder's open transaction blocks a lock beyond its ttl, `status` shows the lock
+    /// as free, but attempts fail with error 1205 (lock wait timeout). A forced release does not
+    /// help. Find the holder's session in `information_schema.innodb_trx`, and `KILL` it.
     ///
     /// ```no_run
     /// # use lock_core::LockGuard;

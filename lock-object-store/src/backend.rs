@@ -12,7 +12,8 @@ use object_store::path::Path;
 use crate::folder::Folder;
 use crate::store::Objects;
 
-/// Locks in one folder of an object store. See the [guide](crate::guide).
+/// A lock backend that stores locks as objects in one folder of an object store. See the
+/// [guide](crate::guide).
 ///
 /// ```
 /// # use std::sync::Arc;
@@ -29,27 +30,30 @@ use crate::store::Objects;
 ///
 /// Connecting tests the server with five writes to *probe objects* (objects that belong to no
 /// lock), and rejects a server that handles their preconditions incorrectly. Clients also write
-/// probe objects to read the server's clock. A bucket policy that requires conditional writes
-/// works. Such servers and policies are tested only with mocks.
+/// probe objects to read the server's clock. The backend also works with a bucket policy that
+/// requires conditional writes. The project's tests cover faulty servers and such policies only
+/// with mocks.
 ///
 /// No client deletes an object, but GCS needs `storage.objects.delete` to replace one. Without
 /// `s3:ListBucket`, S3 responds with "access denied" for a missing object, so connecting fails.
 ///
-/// A lifecycle rule for current objects must keep them for longer than the time of each `keep_for`
-/// and `--every`, and for longer than two periods of each `once_per`. Otherwise a job runs again.
-/// To preserve the history of a job, the rule must keep objects for 30 days, or for 62 days if the
-/// job is monthly. If the object of a held lock is deleted, its holder notices the loss at its next
+/// If the bucket has a lifecycle rule that deletes current objects, the rule must keep them for
+/// longer than the duration of each `keep_for` and `--every`, and for longer than two periods of
+/// each `once_per`. If it deletes them earlier, a job that has already run can run again. To
+/// preserve the history of a job, the rule must keep objects for 30 days, or for 62 days if the job
+/// is monthly. If the object of a held lock is deleted, its holder notices the loss at its next
 /// renewal.
 ///
-/// MinIO accepts a conditional write to a missing object. So on MinIO the client reads before each
-/// write, and `fencelock check` reports this flaw of the server. If the object is deleted between
-/// the read and the write, a renewal brings the lock back.
+/// MinIO accepts a write that is conditional on a version even if the object does not exist. So on
+/// MinIO the client checks that the object exists before each such write, and `fencelock check`
+/// reports this flaw of the server. If the object is deleted between that check and the write, a
+/// renewal recreates the deleted lock.
 ///
 /// # Requests
 ///
-/// An attempt takes up to four round trips, which must fit into the operation timeout. A waiter
-/// polls after 1 s at first, and after up to a sixth of the ttl in a long wait. `fencelock list`
-/// reads each object, so it gets slower with each lock name.
+/// An attempt takes up to four round trips, which must fit into the operation timeout. A waiter's
+/// polling interval starts at 1 s, and grows to at most a sixth of the ttl during a long wait.
+/// `fencelock list` reads each object, so it gets slower as more distinct lock names are used.
 ///
 /// With the library's default renewals, one lock causes these requests:
 ///
@@ -66,13 +70,15 @@ lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
     /// Creates a backend that keeps its locks in `folder` of an `ObjectStore` that the application
-    /// provides. Checks with five writes to probe objects that the server honours preconditions.
-    /// The backend never reconnects or reconfigures the store.
+    /// provides. It first checks that the server honours write preconditions, with five writes to
+    /// test objects that belong to no lock. The backend never reconnects or reconfigures the store.
     ///
-    /// **Warning:** the store may retry requests, so a rejected release may have been applied. If a
-    /// holder has lost its lock unnoticed, and others have written the object four times since,
-    /// `run` logs a warning and does not return `Lost`. A backend that was created from a URL
-    /// reports that loss, unless it had to retry the release.
+    /// **Warning:** the provided `ObjectStore` may retry requests internally, so a release that is
+    /// reported as rejected may have been applied by an earlier try. If other clients have written
+    /// the lock's object four times since, the backend cannot tell that case from a lock that was
+    /// lost before the release. So for such a loss, `run` only logs a warning, and does not return
+    /// `Lost`. A backend that was created from a URL does report the loss, unless it had to retry
+    /// the release.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;
@@ -97,7 +103,8 @@ impl ObjectStoreBackend {
     ///
     /// # Cancel safety
     ///
-    /// A probe object may or may not have been written.
+    /// If the future is dropped, a test object that belongs to no lock may or may not have been
+    /// written.
     pub async fn open(
         store: Arc<dyn ObjectStore>,
         folder: impl Into<Path>,
@@ -122,25 +129,27 @@ impl ObjectStoreBackend {
 
     /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** with a greater skew, a lock can have two holders.
+    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
+    /// two holders.
     ///
     /// The client reads the server's clock once a minute, which adds up to two round trips to the
-    /// attempt that triggers the read. Timestamps have whole seconds, so an expired lock stays busy
-    /// for up to the margin plus 2 s.
+    /// attempt that triggers the read. The server's timestamps have a resolution of one second, so
+    /// an expired lock stays busy for up to the margin plus 2 s.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))
     }
 
-    /// Ignores the clocks of the store's servers: an entry expires only after this client has
-    /// watched it for its whole ttl. A single attempt then never gets the lock of a holder that
-    /// died.
+    /// Ignores the clocks of the store's servers: this client treats an entry as expired only after
+    /// it has seen the entry go unrenewed for a whole ttl. So a caller that makes a single attempt
+    /// and does not wait never gets the lock of a holder that died.
     ///
-    /// If all clients use this, clock skew between the servers cannot cause a second holder.
+    /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use this option for scheduled jobs. A new process must wait for the
-    /// whole duration of a `keep_for`, even if that has already passed, and `once_per` fails with
-    /// `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use this option for scheduled jobs. A new process cannot tell how old an
+    /// entry is. So it must wait for the whole duration of a `keep_for`, even if that time has
+    /// already passed. It also mistakes the expired entries of a job's earlier runs for current
+    /// ones, so `once_per` fails with `LockError::Invalid` after six periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

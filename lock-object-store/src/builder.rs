@@ -9,7 +9,7 @@ use crate::backend::ObjectStoreBackend;
 use crate::cloud::{Bucket, Variables};
 use crate::store::Objects;
 
-/// The settings of an [`ObjectStoreBackend`] with a client of its own.
+/// The settings of an [`ObjectStoreBackend`] that creates its own client for S3, GCS or Azure.
 ///
 /// A URL has no credentials, and `Connector::with_credentials` has no effect. The credentials come
 /// from environment variables:
@@ -20,9 +20,10 @@ use crate::store::Objects;
 /// | GCS | `GOOGLE_APPLICATION_CREDENTIALS` | the login of `gcloud`, or the machine's account |
 /// | Azure | `AZURE_STORAGE_ACCOUNT` with `AZURE_STORAGE_KEY` or `AZURE_STORAGE_SAS_TOKEN`, or `AZURE_STORAGE_CONNECTION_STRING` | a workload identity or a managed identity |
 ///
-/// This store is built on the crate `object_store`, whose other variables for credentials and
-/// encryption work too. Its variables for the HTTP client have no effect, so certificates are
-/// always checked. For a keyless login to GCS (`external_account`), set `GOOGLE_BEARER_TOKEN`.
+/// This store is built on the crate `object_store`, and that crate's other environment variables
+/// for credentials and encryption work too. The crate's variables that configure the HTTP client
+/// have no effect, so certificates are always checked. For a keyless login to GCS
+/// (`external_account`), set `GOOGLE_BEARER_TOKEN`.
 ///
 /// The files in `~/.aws` are not read, so connecting fails if `AWS_PROFILE` is set without
 /// `AWS_ACCESS_KEY_ID`. To use a profile, run
@@ -37,8 +38,8 @@ pub struct ObjectStoreBackendBuilder {
 
 impl ObjectStoreBackend {
     /// Returns a builder for a URL: `s3://bucket/folder`, `gs://bucket/folder` or
-    /// `az://container/folder`. The [guide](crate::guide#urls) has their options, and
-    /// [`ObjectStoreBackendBuilder`] has the variables.
+    /// `az://container/folder`. The [guide](crate::guide#urls) lists the options of these URLs, and
+    /// [`ObjectStoreBackendBuilder`] lists the environment variables.
     ///
     /// ```
     /// # use lock_object_store::{ObjectStoreBackend, lock_core::Locks};
@@ -66,8 +67,8 @@ impl ObjectStoreBackendBuilder {
         self
     }
 
-    /// For `fencelock::Connector`, which gives a password to all stores. Object stores take no
-    /// password, so this method does nothing.
+    /// Does nothing, because object stores take no password. The method exists because
+    /// `fencelock::Connector` calls it on the builder of every store.
     #[doc(hidden)]
     pub fn with_credentials(self, _ask: impl Sized) -> Self {
         self
@@ -77,12 +78,13 @@ impl ObjectStoreBackendBuilder {
     ///
     /// # Errors
     ///
-    /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL or a variable is invalid, and
-    /// otherwise as [`ObjectStoreBackend::open`].
+    /// [`Invalid`](lock_core::BackendErrorKind::Invalid) if the URL or an environment variable is
+    /// invalid. The other errors are the same as for [`ObjectStoreBackend::open`].
     ///
     /// # Cancel safety
     ///
-    /// The check runs to completion. It writes only probe objects.
+    /// If the future is dropped, the check of the server still runs to completion. It writes only
+    /// test objects that belong to no lock.
     pub async fn connect(self) -> Result<ObjectStoreBackend, BackendError> {
         self.connect_boxed().await
     }
@@ -96,7 +98,8 @@ impl ObjectStoreBackendBuilder {
         })
     }
 
-    /// Returns a backend that checks the server before its first request.
+    /// Returns a backend without contacting the server. Before its first request, the backend
+    /// checks that the server honours write preconditions.
     ///
     /// # Errors
     ///

@@ -14,9 +14,10 @@ use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 /// Runs each request in a task that continues if its caller is cancelled, at most
 /// [`REQUESTS_AT_ONCE`] at a time. Dropping this value cancels the tasks.
 ///
-/// Keep this value in the same struct as the library's client, and use that struct as the
-/// connection of [`send_over`](crate::send_over). That function replaces an unresponsive client,
-/// which cancels the requests that would hang forever.
+/// Keep this value in the same struct as the client of the store's driver, and use that struct as
+/// the connection of [`send_over`](crate::send_over). When the client is unresponsive, `send_over`
+/// replaces the struct. That drops this value, and so cancels the requests that would otherwise
+/// hang forever.
 #[derive(Debug)]
 pub struct DetachedRequests {
     permits: Arc<Semaphore>,
@@ -39,11 +40,12 @@ impl DetachedRequests {
     ///
     /// # Errors
     ///
-    /// An unknown error if `request` panics.
+    /// Returns an error of the kind `Unknown` if `request` panics.
     ///
     /// # Cancel safety
     ///
-    /// A request that has started continues. A request that still waits for a permit is never sent.
+    /// If the future is dropped, a request that has started continues. A request that is still
+    /// queued because of the concurrency limit is never sent.
     pub async fn run<T: Send + 'static>(
         &self,
         request: impl Future<Output = T> + Send + 'static,

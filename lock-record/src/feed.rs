@@ -53,9 +53,11 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 /// When the stream fails, the task opens the next one after a [`Backoff`]. It wakes all subscribers
 /// after each failure and when the next stream is open, because they may have missed a write.
 ///
-/// If the feed [filters](ChangeFeed::FILTERS), the task narrows its stream to the keys in use once
-/// per [`REQUEST_LIMIT`]. A subscription to another key starts a stream without a filter. So any
-/// number of short waits causes at most two new streams per `REQUEST_LIMIT`.
+/// If the feed [filters](ChangeFeed::FILTERS), the background task reopens its stream with a filter
+/// for the keys that have subscribers, at most once per [`REQUEST_LIMIT`]. A subscription to a key
+/// outside that filter makes the task open an unfiltered stream, which also covers all later
+/// subscriptions. So the task opens at most two new streams per `REQUEST_LIMIT`, however many
+/// waiters come and go.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 

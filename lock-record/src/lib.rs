@@ -62,8 +62,9 @@ pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
 
-/// Returns 64 random bits, for a store that has no versions of its own. A key then never has the
-/// same version twice, not even after its record was deleted.
+/// Returns 64 random bits to use as the version of a record, in a store that does not version
+/// records itself. With random versions, a key never has the same version twice, not even after its
+/// record was deleted.
 ///
 /// The bits come from the operating system, because a seeded generator or a forked process would
 /// repeat them.

@@ -10,15 +10,16 @@ use lock_core::backend::{BackendError, Ownership, RenewRequest};
 /// How many renewals are in flight at the same time.
 pub(crate) const AT_ONCE: usize = 32;
 
-/// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) with a function for one
-/// renewal, which it runs for 32 locks at a time.
+/// Implements [`LockBackend::renew`](lock_core::LockBackend::renew) by calling `renew` once for
+/// each lock, with up to 32 calls running concurrently.
 ///
-/// A slow key does not make the other renewals fail: this function returns their results before the
-/// caller's [timeout](RenewRequest::patience) expires, as [`await_renewals`] describes.
+/// One slow renewal does not make the other renewals fail: this function returns their results
+/// before the caller's [timeout](RenewRequest::patience) expires, as [`await_renewals`] describes.
 ///
 /// # Errors
 ///
-/// Each renewal has its own result. A renewal that gets no response in time has an unknown error.
+/// Each renewal has its own result. A renewal that gets no response in time fails with an error of
+/// the kind `Unknown`.
 ///
 /// # Cancel safety
 ///

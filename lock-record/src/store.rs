@@ -9,25 +9,28 @@ use lock_core::Holder;
 use lock_core::backend::force::Finding;
 use lock_core::backend::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
 
-/// A store that keeps one record for each key, and replaces it only if it is unchanged.
-/// [`RecordBackend`](crate::RecordBackend) builds a complete lock backend on it.
+/// A store that keeps one record for each key, and replaces a record only if it is unchanged since
+/// the writer read it (compare-and-swap). [`RecordBackend`](crate::RecordBackend) builds a complete
+/// lock backend on it.
 ///
 /// # Contract
 ///
 /// 1. A read returns the newest version, never one from a cache.
 /// 2. A write compares the version and replaces the record in one atomic step.
-/// 3. The store timestamps each write with its own clock, no earlier than the call.
-/// 4. An error says whether any copy of a write may be applied, now or later
-///    ([`BackendErrorKind`]). So a write that fails after a retry has an unknown outcome. No error
-///    contains the text of a record, because an owner in it is enough to release its lock.
+/// 3. The store timestamps each write with its own clock. The timestamp is no earlier than the
+///    start of the call that made the write.
+/// 4. The kind of an error ([`BackendErrorKind`]) says whether the write may have been applied, or
+///    may still be applied later. So a write that fails after a retry has an unknown outcome,
+///    because an earlier try may be applied. No error contains the text of a record, because the
+///    text names the owners, and anyone who knows an owner can release its lock.
 /// 5. The future of a method may be dropped at any point.
 /// 6. A key never has the same version twice, not even after its record was deleted or the server
 ///    has restarted. Otherwise an old write could replace the entry of a new holder.
 ///
-/// The third rule applies only to a store with a [clock](Self::now). `backend_tests!` of
-/// `lock-testkit` tests all six rules, and
-/// [`RecordBackend::check_contract`](crate::RecordBackend::check_contract) the first three. A key
-/// has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
+/// The third rule (timestamps) applies only to a store with a [clock](Self::now). `backend_tests!`
+/// of `lock-testkit` tests all six rules, and
+/// [`RecordBackend::check_contract`](crate::RecordBackend::check_contract) tests the first three. A
+/// key has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
 #[async_trait]
 pub trait RecordStore: Debug + Send + Sync + 'static {
     /// What the store compares, such as an ETag or a revision. It may be a hash of the text,
@@ -172,9 +175,10 @@ impl Stamp {
 #[derive(Clone)]
 #[non_exhaustive]
 pub struct Stored<V> {
-    /// The text of the last [`Draft`]. `None` if another library has created the record.
+    /// The text of the last [`Draft`] that was written to this record. `None` if another library
+    /// has created the record.
     pub text: Option<String>,
-    /// The version, for the next write.
+    /// The version of the record, which the next write passes as its expected version.
     pub version: V,
     /// When the store wrote this version.
     pub written: Option<Stamp>,
@@ -212,7 +216,8 @@ impl<V> Debug for Stored<V> {
 }
 
 /// A change that another lock library has made to a record, on a store where several libraries
-/// share one record format. The holder that this write names replaces all entries of the lock.
+/// share one record format. After such a change, the lock's earlier entries no longer count, and
+/// the holder that the other library wrote is the only holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignWrite {
     /// The name of the holder, which others see as its label. `None` after a release.
@@ -230,7 +235,8 @@ pub struct Draft<'a> {
     /// One line of JSON, which the store must keep unchanged. Each holder adds about 160 bytes plus
     /// its label.
     pub text: &'a str,
-    /// The holder that lasts longest, for a store that shows it to people or to other libraries.
+    /// The holder whose entry expires last. A store may save it next to `text`, so that people or
+    /// other lock libraries can see who holds the lock.
     pub holder: Option<&'a Holder>,
 }
 
@@ -241,9 +247,10 @@ impl<'a> Draft<'a> {
         Self { text, holder }
     }
 
-    /// The time after this write at which all its entries have expired. A store may delete the
-    /// record a day after that, if it is unchanged. Deleting by age alone would cut a long
-    /// `keep_for` short.
+    /// The time from this write until all entries in the record have expired. A store may delete
+    /// the record one day after that expiry, unless it was written again. A store must not delete
+    /// records only because of their age: that would free a lock that is kept for a long time with
+    /// `keep_for`.
     #[must_use]
     pub fn lasts(&self) -> Duration {
         self.holder.and_then(|it| it.remaining).unwrap_or_default()

@@ -66,16 +66,19 @@ impl<S: RecordStore> RecordBackend<S> {
 
     /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** with a greater skew, a lock can have two holders.
+    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
+    /// two holders.
     #[must_use]
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
         self
     }
 
-    /// Treats an entry as expired only after this client has watched it for its whole ttl. Use this
-    /// for a store whose clock may jump. A single attempt then never gets a lock whose entry has
-    /// expired without a release, as after the death of its holder or after `keep_for`.
+    /// Ignores the store's timestamps: this client treats an entry as expired only after it has
+    /// seen the entry go unrenewed for a whole ttl. Use this option for a store whose clock may
+    /// jump. With it, a caller that makes a single attempt and does not wait never gets a lock
+    /// whose entry has expired without a release, as after the death of its holder or after
+    /// `keep_for`.
     #[must_use]
     pub const fn without_stamps(mut self) -> Self {
         self.margin = None;
@@ -107,63 +110,74 @@ impl<S: RecordStore> RecordBackend<S> {
     ///
     /// # Cancel safety
     ///
-    /// It touches no record.
+    /// Dropping the future is safe, because this method reads and writes no record.
     pub async fn sample_clock(&self) -> Result<(), BackendError> {
         self.clock.refresh(&self.store, None).await
     }
 
-    /// Checks that the store meets the contract of [`RecordStore`]: it rejects three kinds of
-    /// invalid writes, lets one of several concurrent writers win, and timestamps each write.
+    /// Checks that the store meets the contract of [`RecordStore`]: the store must reject a write
+    /// that creates an existing record, a write with an old version, and a write with a version for
+    /// a missing record. It must also accept only one of several concurrent writes with the same
+    /// version, and timestamp each write.
     ///
-    /// This leaves the records of up to two free locks, with random names after `prefix`. On a
-    /// store with a clock, it takes a little more than the margin and twice the resolution. It
-    /// cannot prove that a swap is atomic.
+    /// The check leaves up to two records of free locks in the store. Their keys are `prefix`
+    /// followed by a random name. On a store with a clock, the check takes a little longer than the
+    /// tolerated clock skew (see `with_margin`) plus twice the clock's resolution. It cannot prove
+    /// that the store's compare-and-swap is atomic.
     ///
     /// # Errors
     ///
-    /// The first rule that the store breaks, or its error.
+    /// Returns the first rule of the contract that the store breaks, or the store's error if a
+    /// request fails.
     ///
     /// # Cancel safety
     ///
-    /// It touches no record but its own.
+    /// Dropping the future affects no lock, because the check touches only the test records that it
+    /// creates.
     pub async fn check(&self, prefix: &str) -> Result<(), CheckError> {
         check::run(&self.store, prefix, self.margin).await
     }
 
-    /// Runs [`check`](Self::check), and also tests concurrent creation, similar keys, a long record
-    /// and the clock's resolution. It is meant for a store's tests, because it leaves the records
-    /// of about ten free locks.
+    /// Runs [`check`](Self::check), and also tests concurrent creation of a record, keys that
+    /// differ only slightly, a long record and the clock's resolution. Call it only in a store's
+    /// tests, because it leaves about ten records of free locks in the store.
     ///
     /// # Errors
     ///
-    /// The first rule that the store breaks, or its error.
+    /// Returns the first rule of the contract that the store breaks, or the store's error if a
+    /// request fails.
     ///
     /// # Cancel safety
     ///
-    /// It touches no record but its own.
+    /// Dropping the future affects no lock, because the check touches only the test records that it
+    /// creates.
     pub async fn check_extended(&self, prefix: &str) -> Result<(), CheckError> {
         self.check(prefix).await?;
         check::run_extended(&self.store, prefix, self.margin).await
     }
 
     /// Runs all checks of the contract: [`check_extended`](Self::check_extended), and also checks
-    /// that records do not expire with their locks and that no timestamp is too early. It takes 3 s
-    /// longer, and a later version may add checks. `backend_tests!` of `lock-testkit` calls it.
+    /// that the store keeps a record after its lock has expired, and that the store's timestamps do
+    /// not lag behind its clock. It takes 3 s longer than `check_extended`, and a later version may
+    /// add checks. `backend_tests!` of `lock-testkit` calls it.
     ///
     /// # Errors
     ///
-    /// The first rule that the store breaks, or its error. See [`CheckError::usual_cause`].
+    /// Returns the first rule of the contract that the store breaks, or the store's error if a
+    /// request fails. See [`CheckError::usual_cause`].
     ///
     /// # Cancel safety
     ///
-    /// It touches no record but its own.
+    /// Dropping the future affects no lock, because the check touches only the test records that it
+    /// creates.
     pub async fn check_contract(&self, prefix: &str) -> Result<(), CheckError> {
         self.check_extended(prefix).await?;
         check::over_time::run(&self.store, prefix, self.margin).await
     }
 
-    /// For `backend_tests!`, whose crate does not know this crate's types. Returns the error of
-    /// [`check_contract`](Self::check_contract) and its usual cause, as text.
+    /// Returns the error of [`check_contract`](Self::check_contract) and its usual cause. The
+    /// result is text because the caller, the macro `backend_tests!`, is in a crate that does not
+    /// know this crate's types.
     #[doc(hidden)]
     pub async fn __contract_violation(&self) -> Option<String> {
         let error = self.check_contract("").await.err()?;

@@ -2,7 +2,8 @@
 
 use lock_core::backend::BackendError;
 
-/// The rule that a store breaks. Returned by [`RecordBackend::check`](crate::RecordBackend::check).
+/// A violation of the `RecordStore` contract. Returned by
+/// [`RecordBackend::check`](crate::RecordBackend::check).
 #[derive(Debug, Clone, thiserror::Error)]
 #[non_exhaustive]
 pub enum CheckError {

@@ -7,11 +7,12 @@ use std::path::Path;
 /// A kubeconfig file with thousands of clusters is about a tenth of this size.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Rejects a huge file, or an endless device such as `/dev/zero`. This function does blocking I/O.
+/// Checks the size of a file before a store's client library reads it without a limit. Rejects a
+/// huge file, or an endless device such as `/dev/zero`. This function does blocking I/O.
 ///
-/// A pipe or a terminal always passes, because reading it would consume the input that the client
-/// library needs. A file that cannot be read passes too, because the client library reports that
-/// error if it needs the file.
+/// A pipe or a terminal always passes the check, because reading it would consume the input that
+/// the client library needs. A file that cannot be read passes too, because the client library
+/// reports that error if it needs the file.
 ///
 /// # Errors
 ///

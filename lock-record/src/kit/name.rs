@@ -9,10 +9,11 @@ const HASH_DIGITS: usize = 40;
 ///
 /// A key has up to 512 bytes of any text, and keys that differ only in case or in a trailing space
 /// are different locks. The name has at most 71 lowercase ASCII letters, digits and dashes: the
-/// first 30 characters of the key, and the SHA-1 of the whole key. It is a stored format, and never
-/// changes.
+/// first 30 characters of the key, and the SHA-1 of the whole key. Stores persist these names, so
+/// their format never changes.
 ///
-/// A record contains its key, so two keys with the same hash get a conflict and not the same lock.
+/// Each record also contains its full key. So if two keys have the same hash, using the second key
+/// fails with a conflict error, and the keys never share a lock.
 ///
 /// ```
 /// let key = lock_core::LockKey::new("Invoice:7")?;

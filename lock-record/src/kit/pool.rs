@@ -13,13 +13,14 @@ pub const REQUESTS_AT_ONCE: usize = 32;
 /// The timeout of a request, unless an operation timeout cancels it earlier.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
-/// Runs `request` with the client of `pool`. It runs on `runtime`, so that it continues while the
-/// caller's runtime is blocked.
+/// Runs `request` with the store client that `pool` currently holds. The request runs on `runtime`,
+/// so that it continues while the caller's runtime is blocked.
 ///
-/// If requests get no response or an unknown error, the client is replaced with all its
-/// connections. Otherwise each unresponsive connection would cost an operation timeout. The client
-/// is also replaced after an error with the cause [`Permission`], because its user may have been
-/// deleted.
+/// If requests get no response or fail with an unknown outcome, the store's client is discarded
+/// together with all its connections, and a new client is created. If the old client were kept,
+/// each of its unresponsive connections would make another operation time out. The client is also
+/// replaced after an error with the cause [`Permission`], because the user that it logged in as may
+/// have been deleted.
 ///
 /// # Errors
 ///

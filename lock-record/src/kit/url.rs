@@ -7,13 +7,13 @@ use std::time::Duration;
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
 
-/// The parts of a URL, without percent-encoding. `Debug` omits the values of the options, which may
+/// The percent-decoded parts of a store's URL. `Debug` omits the values of the options, which may
 /// contain a secret.
 #[derive(Clone)]
 pub struct Url {
     /// The scheme, in lowercase.
     pub scheme: String,
-    /// The part after `://`, where other URLs have the host.
+    /// The part between `://` and the path, such as a bucket or a namespace.
     pub name: String,
     /// The path, without leading and trailing slashes.
     pub path: String,
@@ -27,8 +27,8 @@ impl Url {
     ///
     /// # Errors
     ///
-    /// If the URL has another form. Errors never quote the URL, which may contain a misplaced
-    /// secret.
+    /// If the URL is malformed, contains credentials, or has an unknown or invalid option. Errors
+    /// never quote the URL, which may contain a misplaced secret.
     pub fn parse(url: &str, allowed: &[&str]) -> Result<Self, BackendError> {
         let parts = UrlParts::split(url);
         if !parts.has_authority || parts.scheme.is_empty() {

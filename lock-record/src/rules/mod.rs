@@ -74,14 +74,15 @@ pub struct Step<T> {
     pub answer: T,
     /// Whether the store must write the state.
     pub is_changed: bool,
-    /// Whether an entry was released. Subscribers outside the queue must then be woken.
+    /// Whether an entry was released. If so, the store must also wake the waiters that have
+    /// subscribed to wake-ups but are not in its queue.
     pub is_release: bool,
     /// The waiters to wake.
     pub wake: Vec<Place>,
 }
 
 impl<T> Step<T> {
-    /// A step that only reads.
+    /// Creates the result of an operation that leaves the state unchanged.
     pub const fn unchanged(answer: T) -> Self {
         Self {
             answer,
@@ -91,7 +92,7 @@ impl<T> Step<T> {
         }
     }
 
-    /// A step that changes the state, and wakes no waiter.
+    /// Creates the result of an operation that changes the state, and wakes no waiter.
     pub fn changed(answer: T) -> Self {
         Self {
             is_changed: true,
@@ -101,14 +102,17 @@ impl<T> Step<T> {
 }
 
 impl<N: Default> LockState<N> {
-    /// Applies one attempt, or a hand-over.
+    /// Applies an attempt to acquire the lock, or a hand-over of the lock, to this state.
     ///
-    /// If the store has a queue, `new_place` must return a place that sorts after all earlier
-    /// places. The waiter enters the queue with its next attempt, when it has subscribed.
+    /// If the store has a queue of waiters, `new_place` must return a `Place` (a position in that
+    /// queue) that sorts after all places that it returned earlier. A waiter's first busy
+    /// attempt only returns that place. The waiter then subscribes to wake-ups, and enters the
+    /// queue with its next attempt.
     ///
     /// # Errors
     ///
-    /// If there are no fencing tokens left. The state is unchanged then.
+    /// Fails if the next fencing token would reach the limit of 2^53. In that case, the state is
+    /// unchanged.
     pub fn attempt(
         &mut self,
         request: &AcquireRequest<'_>,
@@ -144,8 +148,9 @@ impl<N: Default> LockState<N> {
 
     /// Renews the entry of the request's owner.
     ///
-    /// The state changes even if the entry already lasts long enough. Without a new version, an
-    /// earlier write that shortens the entry could still be applied, and undo this renewal.
+    /// The state is reported as changed even if the entry already lasts long enough, so that the
+    /// store writes a new version of the record. If the version stayed the same, a delayed earlier
+    /// write that shortens the entry could still be applied, and undo this renewal.
     pub fn renew(&mut self, request: &RenewRequest<'_>) -> Step<Ownership> {
         let mut entries = self.entries.iter_mut();
         let Some(entry) = entries.find(|entry| entry.owner == *request.owner) else {
@@ -172,7 +177,8 @@ impl<N: Default> LockState<N> {
     ///
     /// # Errors
     ///
-    /// If there are no fencing tokens left. The state is unchanged then.
+    /// Fails if the next fencing token would reach the limit of 2^53. In that case, the state is
+    /// unchanged.
     pub fn force(&mut self, now: Now) -> Result<Step<Option<Forced>>, BackendError> {
         let Some(holder) = self.holder() else {
             return Ok(Step::unchanged(None));

@@ -33,7 +33,8 @@ impl<N: Default> LockState<N> {
     ///
     /// # Errors
     ///
-    /// If there are no fencing tokens left. The state is unchanged then.
+    /// Fails if the next fencing token would reach the limit of 2^53. In that case, the state is
+    /// unchanged.
     pub fn force_if(
         &mut self,
         condition: &ForceCondition,

@@ -17,7 +17,7 @@ pub struct LockState<N> {
     pub tokens: Option<FencingRange>,
     /// One entry for each holder.
     pub entries: Vec<Entry<N>>,
-    /// The store's queue, sorted by the text of the places.
+    /// The store's queue of waiters, sorted by comparing their `place` values as strings.
     pub waiters: Vec<Waiter>,
     /// See [`RecordStore::is_reserved`](crate::RecordStore::is_reserved).
     pub(crate) is_reserved: bool,
@@ -38,7 +38,7 @@ pub struct Entry<N> {
     /// Whether the current operation has set `remaining`, by a grant or a renewal. The store must
     /// then count the remaining time from the moment at which it writes the state.
     pub is_set: bool,
-    /// The store's own data.
+    /// Extra data that the store keeps with this entry.
     pub notes: N,
 }
 
@@ -47,14 +47,15 @@ pub struct Entry<N> {
 pub struct Remaining {
     /// The entry lasts at least this long.
     pub least: Duration,
-    /// The holder relies on the entry for at most this long.
+    /// The upper bound of the remaining time: after this long, the holder no longer trusts the
+    /// entry.
     pub most: Duration,
 }
 
 /// A waiter in the store's queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Waiter {
-    /// Its place in the queue.
+    /// The waiter's position in the store's queue.
     pub place: Place,
     /// The maximum number of holders that this waiter allows, including itself.
     pub at_most: u32,
@@ -74,7 +75,7 @@ impl Remaining {
 }
 
 impl<N> Entry<N> {
-    /// An entry that the store has read.
+    /// Creates an entry from values that were read from the store.
     pub const fn new(
         owner: Owner,
         at_most: u32,
