@@ -35,8 +35,9 @@ pub(crate) async fn diagnose(store: &Store, key: &LockKey) -> Vec<Finding> {
     findings.extend([connector.diagnose_tls(), rights]);
     if key.prefix().chars().skip(1).any(|it| it == '/') {
         let text = "slashes inside the prefix are stored as %2F, so these locks do not exclude \
-                    `etcdctl lock` with the same path";
-        let advice = "to share locks with etcd's own clients, write the path as the URL's folder";
+                    `etcdctl lock` with the same path: both can be held at once";
+        let advice = "to share locks with `etcdctl lock` or etcd's Go client, move the path from \
+                      the prefix into the URL: use etcd://host/a/b/ instead of the prefix /a/b/";
         findings.push(Finding::new("prefix", Verdict::Warning, text, advice));
     }
     findings
@@ -56,7 +57,7 @@ async fn diagnose_limit(store: &Store, key: &LockKey) -> Option<Finding> {
         "limits",
         Verdict::Warning,
         text,
-        "set --max-txn-ops to 64 or more",
+        "start the etcd servers with --max-txn-ops set to 64 or more",
     ))
 }
 

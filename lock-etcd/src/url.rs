@@ -48,7 +48,7 @@ impl Url {
             .hosts
             .split(',')
             .map(|it| Member::parse(it, DEFAULT_PORT));
-        let advice = "write the members as in etcd://a:2379,b:2379";
+        let advice = "a host or port is invalid: write the members as in etcd://a:2379,b:2379";
         url.members = members
             .collect::<Option<_>>()
             .ok_or_else(|| invalid(advice))?;
@@ -62,9 +62,9 @@ impl Url {
             url.folder.push('/');
         }
         match &url.tls {
-            Some(tls) if tls.cert.is_some() != tls.key.is_some() => {
-                Err(invalid("a client certificate needs both cert and key"))
-            }
+            Some(tls) if tls.cert.is_some() != tls.key.is_some() => Err(invalid(
+                "a client certificate needs both cert and key as URL parameters",
+            )),
             _ => Ok(url),
         }
     }
@@ -73,12 +73,20 @@ impl Url {
         match (name, &mut self.tls) {
             _ if value.is_empty() => return Err(invalid("a parameter has no value")),
             ("folder", _) if self.folder.is_empty() => self.folder = value,
-            ("folder", _) => return Err(invalid("it names two folders")),
+            ("folder", _) => {
+                return Err(invalid(
+                    "it names two folders: use either the path or a single `folder` parameter",
+                ));
+            }
             ("cacert", Some(tls)) => tls.cacert = Some(value),
             ("cert", Some(tls)) => tls.cert = Some(value),
             ("key", Some(tls)) => tls.key = Some(value),
             ("cacert" | "cert" | "key", None) => return Err(invalid("certificates need etcds://")),
-            _ => return Err(invalid("the parameters are cacert, cert, key and folder")),
+            _ => {
+                return Err(invalid(
+                    "unknown parameter: the parameters are cacert, cert, key and folder",
+                ));
+            }
         }
         Ok(())
     }

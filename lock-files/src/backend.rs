@@ -234,7 +234,7 @@ impl ForceRelease for FileBackend {
         vec![match prepared.and(self.inspect(key).await) {
             Ok(_) => Finding::passed("directory", format!("the locks are in {directory}")),
             Err(error) => {
-                let advice = "name a directory on a local disk that this user may read and write";
+                let advice = "use a directory on a local disk that this user may read and write";
                 Finding::new("directory", Verdict::Failed, error, advice)
             }
         }]
@@ -320,7 +320,7 @@ fn list(
             Some(Ok(key)) if key.as_str().starts_with(prefix) => held.push((key, holder)),
             Some(_) => {}
             None => left_out(&format_args!(
-                "{}, which is held and damaged",
+                "{}, which is held and damaged: the name of its lock cannot be read",
                 path.display()
             )),
         }

@@ -50,7 +50,8 @@ impl FileBackend {
     pub async fn open(directory: impl AsRef<Path>) -> Result<Self, BackendError> {
         // Errors include the directory, and the URL of another store may contain a password.
         if directory.as_ref().to_string_lossy().contains("://") {
-            let message = "the directory for locks is a URL: pass that to `connect` or `builder`";
+            let message = "`open` takes the path of a directory, but got a URL: pass a URL to \
+                           `connect` or `builder`";
             return Err(BackendError::new(BackendErrorKind::Invalid, message));
         }
         // The locks must not move when the process changes its working directory.

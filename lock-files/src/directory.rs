@@ -70,8 +70,8 @@ impl Directory {
         let found = fs::metadata(path).map_err(unreadable)?;
         if os::is_writable_by_all(&found) {
             return Err(BackendError::permanent(format!(
-                "all users can write to {name}, and could delete its locks: use a directory of one \
-                 user, or one of a group with the mode 2770"
+                "all users can write to {name}, and could delete its locks: use a directory that \
+                 only one user can write to, or a group's directory with the mode 2770"
             )));
         }
         self.is_checked.store(true, Ordering::Relaxed);

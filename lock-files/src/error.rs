@@ -39,6 +39,6 @@ pub(crate) fn conflict(what: &str, path: &Path) -> BackendError {
 pub(crate) fn stays_locked(path: &Path) -> BackendError {
     let path = path.display();
     BackendError::transient(format!(
-        "another process keeps {path} locked: it may be stopped"
+        "another process keeps {path} locked: check whether that process is suspended"
     ))
 }

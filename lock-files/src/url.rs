@@ -12,7 +12,7 @@ use crate::os;
 pub(crate) fn parse(url: &str) -> Result<(PathBuf, bool), BackendError> {
     let parts @ UrlParts { path, query, .. } = UrlParts::split(url);
     if !parts.scheme.eq_ignore_ascii_case("file") {
-        return Err(invalid("the scheme is not file"));
+        return Err(invalid("it does not begin with file://"));
     }
     if !matches!((parts.credentials, parts.hosts), (None, "" | "localhost"))
         || !path.starts_with('/')

@@ -94,7 +94,8 @@ impl Cluster {
         let mut config = self.config()?;
         if config.accept_invalid_certs {
             return Err(refuse(
-                "replace insecure-skip-tls-verify by certificate-authority in the kubeconfig file",
+                "certificate verification cannot be turned off: replace insecure-skip-tls-verify \
+                 by certificate-authority in the kubeconfig file",
             ));
         }
         let host = config.cluster_url.host().unwrap_or_default().to_owned();

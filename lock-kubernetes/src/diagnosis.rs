@@ -80,13 +80,14 @@ fn rights(missing: &[&str]) -> Finding {
         ["watch", "list"] => (Verdict::Warning, "waiters poll, and `fencelock list` fails"),
         _ => (
             Verdict::Failed,
-            "it cannot take locks, unless its Role lists them in resourceNames",
+            "it cannot take locks, unless its Role lists their Leases in resourceNames",
         ),
     };
     let missing = missing.join(", ");
     let text = format!("the user may not {missing} Leases in this namespace, so {effect}");
-    let advice =
-        format!("bind it to a Role with these verbs for leases.coordination.k8s.io: {missing}");
+    let advice = format!(
+        "bind the user to a Role with these verbs for leases.coordination.k8s.io: {missing}"
+    );
     Finding::new("rights", verdict, text, advice)
 }
 
@@ -96,8 +97,8 @@ fn not_connected(error: &BackendError) -> Finding {
             "check the context and its credentials in the kubeconfig file, or the pod's service account"
         }
         _ => {
-            "check that the API server runs, and its address and certificate authority in the \
-             kubeconfig file"
+            "check that the API server runs, and that the kubeconfig file has its correct address \
+             and certificate authority"
         }
     };
     Finding::new("connection", Verdict::Failed, error, advice)

@@ -156,9 +156,9 @@ impl RecordStore for Leases {
         if answer.status == StatusCode::FORBIDDEN {
             // A full quota, or a Role without `create`, must not stop a lock that has its Lease.
             warn(
-                "the API server rejects the creation of a Lease, so new locks fail, and the lock \
-                 of a dead holder is free only for a waiter that has watched it for a whole ttl: \
-                 check the Role's verb `create`, and the namespace's quota of Leases",
+                "the API server rejects the creation of a Lease, so new locks fail, and a client \
+                 gets the lock of a dead holder only after waiting for a whole ttl: check the \
+                 Role's verb `create`, and the namespace's quota of Leases",
             );
             return Ok(None);
         }

@@ -69,7 +69,8 @@ impl Server {
         let in_url = url.settings.credential.as_ref();
         let has_password = credentials.is_some() || in_url.is_some_and(|it| it.password.is_some());
         if has_password && !url.has_tls() {
-            let advice = "add tls=true, and tlsCAFile for a private CA";
+            let advice = "add tls=true to the URL, and also tlsCAFile if the server's certificate \
+                          is from a private CA";
             plaintext_password::warn(&url.remote_hosts(), advice);
         }
         let no_thread = || BackendError::transient("cannot start the library's background thread");
@@ -263,7 +264,7 @@ fn why_unreachable(
     let servers = change.new_description.servers();
     if servers.is_empty() && !change.previous_description.servers().is_empty() {
         let error = BackendError::permanent("the URL's hosts are not members of one replica set");
-        return Some(error.with_advice("correct its hosts or its option replicaSet"));
+        return Some(error.with_advice("correct the hosts or the option replicaSet in the URL"));
     }
     let (silent, answered): (Vec<_>, Vec<_>) = servers
         .values()

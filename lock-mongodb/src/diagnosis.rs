@@ -60,8 +60,8 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
 
 /// Reports the effects of a failover. `None` for a single server.
 async fn of_members(server: &Server) -> Option<Finding> {
-    const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` \
-                          a ttl of 60 s";
+    const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` a \
+                          ttl of 60 s to keep its lock during such a failover";
     let hello = match server.command(doc! { "hello": 1 }, "hello").await {
         Ok(hello) => hello,
         Err(error) => return Some(finding("hosts", Verdict::Unknown, &error)),

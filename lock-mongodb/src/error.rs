@@ -78,8 +78,11 @@ pub(crate) fn from_driver(error: Error) -> BackendError {
 }
 
 pub(crate) fn bad_tls_files() -> BackendError {
-    BackendError::permanent("cannot read a file for TLS")
-        .with_advice("tlsCAFile needs PEM, and tlsCertificateKeyFile a certificate and its key")
+    BackendError::permanent("cannot read a TLS certificate or key file")
+        .with_advice(
+            "tlsCAFile must be a PEM file, and tlsCertificateKeyFile must contain a certificate \
+             and its private key",
+        )
         .with_cause(Tls)
 }
 
@@ -87,7 +90,10 @@ fn from_io(error: &io::Error) -> BackendError {
     match error.kind() {
         // rustls reports all its errors with this kind.
         io::ErrorKind::InvalidData => BackendError::permanent(format!("TLS failed: {error}"))
-            .with_advice("name the server's CA in tlsCAFile, and use a host in its certificate")
+            .with_advice(
+                "set tlsCAFile to the server's CA certificate, and connect with a host name that \
+                 the server's certificate lists",
+            )
             .with_cause(Tls),
         io::ErrorKind::ConnectionRefused => BackendError::transient(error.to_string()),
         _ => BackendError::unknown(format!("the connection failed: {error}")),
@@ -123,19 +129,24 @@ const fn meaning(code: i32) -> (BackendErrorKind, &'static str, &'static str) {
         322 | 498_870 => (
             Permanent,
             "the server requires an API version",
-            "turn its parameter requireApiVersion off",
+            "set the server parameter requireApiVersion to false",
         ),
         13297 => (
             Permanent,
             "the database exists with different capitalization",
-            "spell it as on the server",
+            "write the database name in the URL with the same capitalization as on the server",
         ),
-        50 | 64 | 100 | 148 => (Unknown, "no majority responded in time", CHECK_MEMBERS),
+        50 | 64 | 100 | 148 => (
+            Unknown,
+            "a majority of the replica set's members did not respond in time",
+            CHECK_MEMBERS,
+        ),
         // A primary that steps down during a command may have applied a part of it.
         _ if is_not_primary(code) => (
             Unknown,
             "the server is not the primary",
-            "a replica set needs a majority of its members, and a URL without directConnection",
+            "check that a majority of the replica set's members is running, and use a URL without \
+             directConnection so that the client can find the primary",
         ),
         // The server's rate limits reject a command before it starts.
         462 => (Transient, "the server is overloaded", ""),

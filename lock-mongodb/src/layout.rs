@@ -13,7 +13,7 @@ use crate::error::needing;
 const UNSAFE_OPTIONS: [(&str, &str); 4] = [
     (
         "collation",
-        "has a collation, so different names could be one lock",
+        "has a collation, so different lock names could be treated as the same lock",
     ),
     ("capped", "is capped, so it would delete held locks"),
     ("viewOn", "is a view"),
@@ -38,10 +38,12 @@ pub(crate) async fn create(server: &Server) -> Result<(), BackendError> {
             let foreign = doc! { "$nor": [{ "record": { "$regex": "\"fencelock\":" } }] };
             let find = doc! { "find": name, "filter": foreign, "limit": 1 };
             if !list(server, find, "find").await?.is_empty() {
-                let text =
-                    format!("the collection {name} has other data, which cleanup could delete");
+                let text = format!(
+                    "the collection {name} has other data besides locks, which the TTL index \
+                     for old locks could delete"
+                );
                 return Err(
-                    BackendError::permanent(text).with_advice("name another one in the URL")
+                    BackendError::permanent(text).with_advice("name another collection in the URL")
                 );
             }
         }
@@ -75,7 +77,8 @@ async fn inspect(server: &Server) -> Result<Layout, BackendError> {
     };
     let refuse = |flaw| {
         let error = BackendError::permanent(format!("the collection {name} {flaw}"));
-        Err(error.with_advice("name another one in the URL, or drop it and run `fencelock init`"))
+        Err(error
+            .with_advice("drop it and run `fencelock init`, or name another collection in the URL"))
     };
     let options = collection.get_document("options").ok();
     let is_set = |(option, _): &&(&str, _)| options.is_some_and(|it| it.contains_key(option));

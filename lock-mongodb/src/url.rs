@@ -78,8 +78,8 @@ impl Url {
         // `local` is not replicated, and none of them has change streams.
         if matches!(self.database.as_str(), "admin" | "config" | "local") {
             return Err(
-                "the databases admin, config and local cannot keep locks: name another \
-                        one, and add authSource=admin if the user is there",
+                "the databases admin, config and local cannot keep locks: name another database, \
+                 and add authSource=admin if the user is defined in admin",
             );
         }
         match &self.settings.tls {

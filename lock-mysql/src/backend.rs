@@ -246,7 +246,8 @@ impl MysqlBackendBuilder {
         let (url, credentials) = (Url::parse(&self.url)?, self.credentials);
         let has_password = credentials.is_some() || !url.password.is_empty();
         if has_password && !url.is_local() && url.tls.mode < Mode::Required {
-            let advice = "add ssl-mode=required, and ssl-ca for a private CA";
+            let advice = "add ssl-mode=required to the URL, and also ssl-ca if the server's \
+                          certificate is from a private CA";
             plaintext_password::warn(&[url.server.to_string()], advice);
         }
         let login = Login {

@@ -69,7 +69,7 @@ fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {
         "wsrep_on=ON" | "group_replication_single_primary_mode=OFF" => (
             "hosts",
             "another primary",
-            "let all clients use the same node",
+            "connect all clients to the same node of the cluster",
         ),
         _ => return None,
     };

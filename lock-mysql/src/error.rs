@@ -82,12 +82,16 @@ const fn is_limit(code: u16) -> bool {
 /// The kind, the message and the advice for an error code.
 const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
     match code {
-        _ if is_read_only(code) => (Transient, "the server is read-only", "name the primary"),
+        _ if is_read_only(code) => (
+            Transient,
+            "the server is read-only",
+            "name the primary server in the URL",
+        ),
         1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
         _ if is_limit(code) => (
             Transient,
             "too many connections or statements",
-            "raise the server's limit",
+            "raise the connection or statement limit of the server or the account",
         ),
         1045 | 1130 | 1698 => (
             Permanent,
@@ -97,12 +101,13 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1820 | 1862 | 3118 | 4151 => (
             Permanent,
             "the account is locked, or its password has expired",
-            "change that with ALTER USER",
+            "unlock the account or set a new password with ALTER USER",
         ),
         1044 | 1049 => (
             Permanent,
             "the database is missing, or hidden from this user",
-            "correct the URL, or GRANT the permissions on its table",
+            "correct the URL's database name, or GRANT the user permissions on the table of the \
+             locks",
         ),
         1142 | 1143 => (
             Permanent,
@@ -117,7 +122,7 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1054 | 1176 | 1264 | 1364 | 1406 => (
             Permanent,
             "the table has unexpected columns or keys",
-            "create it as in `MysqlBackend::TABLE`",
+            "recreate the table with the statement in `MysqlBackend::TABLE`",
         ),
         3159 => (
             Permanent,
@@ -132,7 +137,8 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1184 => (
             Permanent,
             "the server's init_connect failed",
-            "correct it, or GRANT the permissions that it needs",
+            "correct the SQL in the server variable init_connect, or GRANT the user the \
+             permissions to run it",
         ),
         1524 => (
             Permanent,
@@ -154,12 +160,12 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1047 => (
             Unknown,
             "the node is not ready, for example because it has left its cluster",
-            "connect to a node of the cluster's primary component",
+            "connect to a node of the cluster's primary component (the nodes that have a quorum)",
         ),
         _ => (
             Unknown,
             "the server returned an error",
-            "look the code up with `perror`",
+            "look the error code up with MySQL's `perror` command",
         ),
     }
 }

@@ -81,7 +81,10 @@ impl Login {
     async fn dial(&self, user: &str, password: &str) -> Result<Wire, Failure> {
         if let Some(path) = &self.url.socket {
             #[cfg(not(unix))]
-            return Err(BackendError::permanent(format!("the socket {path} needs Unix")).into());
+            return Err(BackendError::permanent(format!(
+                "cannot use the socket {path}: this platform has no Unix sockets"
+            ))
+            .into());
             #[cfg(unix)]
             return self
                 .start(
@@ -141,7 +144,8 @@ impl Login {
                         ));
                     }
                     of_tls(format!("the TLS handshake failed: {error}")).with_advice(
-                        "name the server's CA with ssl-ca, and check the name in its certificate",
+                        "set ssl-ca to the server's CA certificate, and check the host name in the \
+                         server's certificate",
                     )
                 })?);
             }

@@ -8,7 +8,7 @@ use crate::url::Security;
 pub(crate) enum Tls {}
 
 pub(crate) fn load(_: &Security) -> Result<Tls, String> {
-    Err("it needs the feature `tls` of fencelock, or `tls-ring` of lock-mysql".into())
+    Err("TLS needs the feature `tls` of fencelock, or `tls-ring` of lock-mysql".into())
 }
 
 impl Tls {

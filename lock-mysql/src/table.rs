@@ -117,8 +117,10 @@ impl Table {
             self.is_checked.store(true, Ordering::Relaxed);
             return Ok(());
         }
-        let error = BackendError::permanent(format!("the table has {layout}, and needs {LAYOUT}"));
-        Err(error.with_advice("create it as in `MysqlBackend::TABLE`"))
+        let error = BackendError::permanent(format!(
+            "the table has the layout `{layout}`, but locks need `{LAYOUT}`"
+        ));
+        Err(error.with_advice("recreate the table with the statement in `MysqlBackend::TABLE`"))
     }
 
     pub(crate) async fn now(&self) -> Result<Stamp, BackendError> {

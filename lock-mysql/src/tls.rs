@@ -9,7 +9,8 @@ use crate::url::{Mode, Security};
 pub(crate) fn load(security: &Security) -> Result<Tls, String> {
     let read = |name, path: &Option<String>| {
         let content = path.as_ref().map(read_credentials_file).transpose();
-        content.map_err(|error| format!("cannot read the file of {name}: {error}"))
+        content
+            .map_err(|error| format!("cannot read the file in the URL parameter {name}: {error}"))
     };
     let settings = Settings {
         verification: match (security.mode, &security.ca) {

@@ -52,7 +52,7 @@ impl Url {
         let form = |why| invalid_url(format!("{why}: {FORM}"));
         let scheme = parts.scheme.split('+').next().unwrap_or_default();
         if !SCHEMES.contains(&&*scheme.to_ascii_lowercase()) || !parts.has_authority {
-            return Err(form("the scheme is not that of MySQL"));
+            return Err(form("it does not begin with a MySQL scheme"));
         }
         if misplaced_password::is_in_address(parts) {
             return Err(misplaced_password::error(FORM));

@@ -13,8 +13,9 @@ pub(crate) async fn of_folder(
     folder.now().await?;
     let conditions = if folder.swaps_missing {
         let text = "the server accepts a conditional write to a missing object";
-        let advice = "do not delete the object of a lock that is in use. After an upgrade of the \
-                      server, delete the object `_missing` and check again";
+        let advice = "do not delete the object of a lock that is in use, because a renewal could \
+                      recreate it. To test the server again after an upgrade, delete the test \
+                      object `_missing` and rerun the check";
         Finding::new("conditions", Verdict::Warning, text, advice)
     } else {
         Finding::passed("conditions", "the server honours the conditions of writes")
@@ -22,7 +23,8 @@ pub(crate) async fn of_folder(
     let rights = match folder.paths().await {
         Ok(_) => Finding::passed("rights", "the client may get, put and list objects"),
         Err(error) if error.kind() == BackendErrorKind::Permanent => {
-            let advice = "for `fencelock list`, allow listing the folder";
+            let advice = "to use `fencelock list`, grant the permission to list the objects in the \
+                          folder";
             Finding::new("rights", Verdict::Warning, error, advice)
         }
         Err(error) => Finding::new("rights", Verdict::Unknown, error, "run the check again"),

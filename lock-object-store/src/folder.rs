@@ -185,7 +185,10 @@ impl Folder {
             created => created,
         };
         version.ok_or_else(|| {
-            BackendError::transient(format!("{}: a probe object is missing", self.place))
+            BackendError::transient(format!(
+                "{}: the server reports that a test object exists, but then does not find it",
+                self.place
+            ))
         })
     }
 
@@ -203,7 +206,8 @@ impl Folder {
                 return Ok(());
             }
         }
-        let why = "the server rejects a write whose condition holds, so no lock could be released";
+        let why = "the server rejects a conditional write whose condition holds, so locks on this \
+                   server could never be released";
         Err(BackendError::new(
             BackendErrorKind::Unsupported,
             format!("{}: {why}", self.place),

@@ -53,7 +53,9 @@ struct Login {
 impl Connector {
     pub(crate) fn new(url: Url, source: Option<CredentialsSource>) -> Result<Self, BackendError> {
         if source.is_none() && url.user.is_empty() != url.password.is_none() {
-            return Err(invalid("write both user and password, or neither"));
+            return Err(invalid(
+                "write both user and password, or neither, as in etcd://user:password@host",
+            ));
         }
         if let Some(files) = &url.tls {
             tls::load(files)?;
@@ -202,8 +204,14 @@ impl Connector {
     fn refusal(&self, status: &Status, member: &Member) -> BackendError {
         if let Some(source) = status.source() {
             let advice = match &self.url.tls {
-                None => "check that the member runs. If it uses TLS, write etcds://",
-                Some(_) => "the server may need a client certificate, or reject this one",
+                None => {
+                    "check that this etcd member is running. If it uses TLS, write etcds:// in the \
+                     URL"
+                }
+                Some(_) => {
+                    "the server may need a client certificate, or may have rejected the one in the \
+                     URL: check the URL parameters cert and key"
+                }
             };
             let cause = self.uses_tls().then_some(BackendErrorCause::Tls);
             return cannot_connect(member, source)

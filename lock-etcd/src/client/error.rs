@@ -55,7 +55,7 @@ pub(super) fn classify(status: &Status, effect: Effect, member: &Member) -> Back
         Code::NotFound => (BackendErrorKind::Transient, ""),
         Code::PermissionDenied => (
             BackendErrorKind::Permanent,
-            "the user needs a role with readwrite on the folder of the locks",
+            "the etcd user needs a role with readwrite on the folder (key prefix) of the locks",
         ),
         Code::InvalidArgument | Code::OutOfRange | Code::Unimplemented => {
             (BackendErrorKind::Permanent, "")

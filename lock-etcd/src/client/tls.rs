@@ -11,7 +11,11 @@ pub(super) fn load(files: &TlsFiles) -> Result<Tls, BackendError> {
     // The error omits the path, because the user may have passed a private key instead.
     let read = |name: &str, path: &Option<String>| {
         let read = path.as_ref().map(read_credentials_file).transpose();
-        read.map_err(|error| invalid(format!("cannot read the file of `{name}`: {error}")))
+        read.map_err(|error| {
+            invalid(format!(
+                "cannot read the file in the URL parameter `{name}`: {error}"
+            ))
+        })
     };
     let settings = lock_tls::Settings {
         authorities: read("cacert", &files.cacert)?,

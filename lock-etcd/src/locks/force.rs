@@ -31,8 +31,10 @@ impl Store {
             };
             if newest.is_nested {
                 let key = String::from_utf8_lossy(&newest.stored.key);
-                let why =
-                    format!("the lock is busy because of {key:?}, a lock in a folder below it");
+                let why = format!(
+                    "the lock is busy because of {key:?}, another lock whose etcd key is \
+                     nested below this lock's path"
+                );
                 return Err(BackendError::permanent(why).with_advice("release that lock"));
             }
             let deletions = if others.is_empty() && newest.value.is_some() {
@@ -43,8 +45,10 @@ impl Store {
                     .map(|it| Keys::one(&it.stored.key).delete())
                     .collect()
             } else {
-                let what =
-                    format!("removing more than {MAX_OPERATIONS} holders, unless all are removed");
+                let what = format!(
+                    "removing more than {MAX_OPERATIONS} holders in one forced release, unless \
+                     it removes all holders of the lock"
+                );
                 return Err(BackendError::new(BackendErrorKind::Unsupported, what));
             };
             // While a holder stays, the lock keeps its token.

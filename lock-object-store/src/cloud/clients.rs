@@ -20,8 +20,8 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
     let Bucket { url, variables, .. } = bucket;
     // The role of the machine would silently take the place of the profile.
     if variables.get("AWS_PROFILE").is_some() && variables.get("AWS_ACCESS_KEY_ID").is_none() {
-        let why = "AWS_PROFILE is not read: \
-                   set the variables that `aws configure export-credentials --format env` prints";
+        let why = "AWS_PROFILE is not supported: set the variables that `aws configure \
+                   export-credentials --format env` prints";
         return Err(bucket.invalid(why));
     }
     bucket.check_variables("AWS_")?;
@@ -69,7 +69,9 @@ pub(super) fn gcs(bucket: &Bucket) -> Client {
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
     let built = bucket.built(tokens.and_then(|tokens| builder.with_credentials(tokens).build()));
-    built.map_err(|error| error.with_advice("for a keyless login, set GOOGLE_BEARER_TOKEN"))
+    built.map_err(|error| {
+        error.with_advice("to log in without a service account key, set GOOGLE_BEARER_TOKEN")
+    })
 }
 
 #[cfg(feature = "azure")]

@@ -57,7 +57,8 @@ impl Bucket {
             "az" => Some(clients::azure),
             _ => None,
         };
-        let schemes = "write s3://, gs:// or az://, with the feature s3, gcs or azure";
+        let schemes = "write s3://, gs:// or az://, and enable the matching Cargo feature s3, gcs \
+                       or azure";
         let new_client = new_client.ok_or_else(|| invalid_url(schemes))?;
         if !is_name(&url.name) {
             return Err(invalid_url("write the name of a bucket after the scheme"));

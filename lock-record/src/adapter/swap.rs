@@ -183,8 +183,8 @@ impl<S: RecordStore> RecordBackend<S> {
     /// ignores a failed release, so this also logs a warning.
     fn release_in_doubt(&self) -> BackendError {
         let message = "the lock may have been lost before its release: the store rejected the \
-                       release, possibly after applying a copy of it, and other clients have \
-                       written the lock's record since";
+                       release, but may have applied an earlier try of it, and other clients have \
+                       since overwritten the record that would show which happened";
         let address = self.store.address();
         let address = address.as_deref().unwrap_or("its store");
         warn(&format!(

@@ -11,10 +11,12 @@ pub enum CheckError {
     #[error(transparent)]
     Store(#[from] BackendError),
     /// A write with the right version is rejected, or a read does not return it.
-    #[error("the store does not keep a write with the right version, or its reads are stale")]
+    #[error(
+        "the store rejects or loses a write that has the current version, or its reads are stale"
+    )]
     LosesWrite,
     /// A write without a version replaces a record.
-    #[error("the store creates a record that exists already")]
+    #[error("the store accepts a write without a version for a record that exists already")]
     CreatesTwice,
     /// A write with an old version replaces a record.
     #[error("the store accepts a write with an old version")]
@@ -43,7 +45,10 @@ pub enum CheckError {
     #[error("the store truncates or changes a record of 16,000 bytes")]
     CutsRecords,
     /// A record is gone seconds after its write. It must stay for a day after its entries expire.
-    #[error("the store deletes a record within seconds, and must keep it for a day after its lock")]
+    #[error(
+        "the store deletes a record within seconds, but must keep it for a day after its lock has \
+         expired"
+    )]
     ExpiresRecords,
     /// A timestamp is earlier than the call that produced it, by more than its resolution.
     #[error("a timestamp is too early: the store's clock lags by more than its resolution")]
@@ -60,28 +65,32 @@ impl CheckError {
                  not accept a long or unusual key. Use `hashed_name` for keys"
             }
             Self::LosesWrite => {
-                "`read` uses a cache or a replica, `read` returns another version than `write` \
-                 compares, or `write` deletes the record of a free lock. Never delete a record"
+                "`read` uses a cache or a replica, the version that `read` returns is not the one \
+                 that `write` compares, or `write` deletes the record of a free lock. Never delete \
+                 a record"
             }
             Self::CreatesTwice => {
-                "`write` without a version overwrites. It needs \"create if absent\", not an upsert"
+                "`write` without a version overwrites an existing record. It needs \"create if \
+                 absent\", not an upsert"
             }
             Self::IgnoresVersion => {
-                "`write` is unconditional, or compares the current version in place of `expected`"
+                "`write` is unconditional, or its condition uses the record's current version \
+                 instead of the argument `expected`"
             }
             Self::SwapsMissing => {
                 "`write` with a version is an upsert. It must not create a record"
             }
             Self::NotAtomic | Self::CreatesNotAtomically => {
-                "the client compares and then writes. The server must do both in one step"
+                "the client compares the version and then writes in a separate request. The server \
+                 must do both in one step"
             }
             Self::WrongStamp => {
                 "the timestamp is missing, cached, set only at creation, or from the client's clock. \
                  The server's clock must be read during each `write`"
             }
             Self::FastClock | Self::LaggingClock => {
-                "the time is cached, or `Stamp::resolution` is smaller than the steps and the lag of \
-                 the server's clock"
+                "the time is cached, or `Stamp::resolution` is too small: it must cover both the \
+                 tick size of the server's clock and how far that clock can lag"
             }
             Self::MixesKeys(_) => {
                 "names are truncated, normalized, or compared without case. Use `hashed_name`"

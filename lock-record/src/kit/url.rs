@@ -36,7 +36,8 @@ impl Url {
         }
         if url.contains('#') || parts.credentials.is_some() || parts.path.contains('@') {
             return Err(invalid_url(
-                "it takes no credentials and no fragment: write @ as %40 and # as %23",
+                "this store's URL takes no credentials and no fragment: write @ as %40 and # as \
+                 %23",
             ));
         }
         if misplaced_password::is_in_address(parts) {
@@ -46,7 +47,9 @@ impl Url {
         for (name, value) in parts.parameters() {
             if name != "margin" && !allowed.contains(&name) {
                 let allowed = allowed.join(", ");
-                return Err(invalid_url(format!("its options are {allowed} and margin")));
+                return Err(invalid_url(format!(
+                    "unknown option: its options are {allowed} and margin"
+                )));
             }
             if value.is_empty() || options.insert(name.to_owned(), decode(value)?).is_some() {
                 return Err(invalid_url(format!("{name} needs exactly one value")));

@@ -258,7 +258,8 @@ impl<N: Default> LockState<N> {
         let last = first.saturating_add(further.into());
         if last >= TOKENS_END {
             return Err(BackendError::permanent(
-                "the lock has no fencing tokens left below 2^53: check the store's clock",
+                "the lock has no fencing tokens left below 2^53: tokens are derived from the time, \
+                 so check whether the store's clock is far ahead",
             ));
         }
         let tokens = FencingRange::new(FencingToken::new(first), FencingToken::new(last));
