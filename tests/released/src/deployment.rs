@@ -187,6 +187,7 @@ mod servers {
         }
         MysqlServer {
             start_with: fn(&[&str]) -> MysqlServer,
+            install: fn(u16, &Path) -> Command,
             socket: fn(&MysqlServer) -> PathBuf,
             url: fn(&MysqlServer) -> String,
             sql: fn(&MysqlServer, &str) -> String,
@@ -197,6 +198,7 @@ mod servers {
         PgBouncer { start_with_password: fn(&PostgresServer, &str) -> PgBouncer, }
         Port { free: fn() -> Port, }
         PostgresServer {
+            is_here: fn() -> bool,
             start_standby: fn(&PostgresServer) -> PostgresServer,
             switch_over_to: fn(&PostgresServer, &PostgresServer),
             set_password: fn(&PostgresServer, &str, &str),
@@ -266,6 +268,10 @@ cases! {
     }
     failover {
         all_connections_leave_a_demoted_server
+    }
+    interruptions {
+        a_lost_reply_is_not_reported_as_not_applied
+        a_delayed_request_leaves_the_next_holder_alone
     }
     late_copies {
         a_late_attempt_does_not_shorten_an_extended_entry

@@ -64,8 +64,8 @@ const _: [fn() -> String; 2] = [fencelock::process_label, lock_core::process_lab
 #[cfg(feature = "calendar")]
 same! {
     fencelock, lock_core:
-    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobState, OncePer, Per,
-    Period, PeriodGuard,
+    JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobStarts, JobState,
+    OncePer, Per, Period, PeriodGuard,
 }
 
 fn with_lock() {

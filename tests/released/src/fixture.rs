@@ -44,6 +44,7 @@ fn extended<F: Fixture>(fixture: fn() -> F) {
         fixture(),
     ));
     returns::<()>(cases::a_deleted_entry_cannot_replace_the_next_one(fixture()));
+    returns::<()>(cases::a_holder_from_before_a_restart_cannot_replace_the_next_one(fixture()));
     returns::<()>(cases::a_client_with_a_wrong_clock_gets_no_held_lock(
         fixture(),
     ));

@@ -9,7 +9,9 @@ use lock_record::lock_core::{
     Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeups,
 };
 use lock_record::rules::{Entry, LockState, Now, Remaining, Step, Waiter, stranger};
-use lock_record::{CheckError, Draft, ForeignWrite, RecordBackend, RecordStore, Stamp, Stored};
+use lock_record::{
+    CheckError, Draft, ForeignWrite, RecordBackend, RecordStore, Stamp, Stored, WriteOutcome,
+};
 
 use crate::{is, returns, sends};
 
@@ -54,6 +56,7 @@ types! {
     Step<u8>: Clone, Eq;
     Stored<u8>: Clone;
     Waiter: Clone, Eq;
+    WriteOutcome<u8>: Copy, Eq;
 }
 
 fields! {
@@ -72,6 +75,12 @@ fields! {
 const _: fn(&str) -> Owner = stranger;
 const _: fn() -> Answer<u64> = lock_record::random_version;
 const _: (usize, Duration) = (lock_record::REQUESTS_AT_ONCE, lock_record::REQUEST_LIMIT);
+const _: fn(&LockKey) -> String = lock_record::hashed_name;
+const _: [WriteOutcome<u8>; 3] = [
+    WriteOutcome::Applied(1),
+    WriteOutcome::Rejected,
+    WriteOutcome::InDoubt,
+];
 
 functions! {
     Backend { new: fn(Table) -> Backend, }
@@ -94,6 +103,7 @@ functions! {
         address: fn(&Table) -> Option<String>,
         is_reserved: fn(&Table, &Version) -> bool,
     }
+    WriteOutcome<Version> { into_version: fn(WriteOutcome<Version>) -> Option<Version>, }
 }
 
 constant! {
@@ -103,6 +113,7 @@ constant! {
         store(it: &Backend) -> &Table;
         store_mut(it: &mut Backend) -> &mut Table;
     }
+    CheckError { usual_cause(error: &CheckError) -> &'static str; }
     Entry<u8> {
         new(owner: Owner, at_most: u32, left: Remaining, granted: Duration, notes: u8) -> Entry<u8>;
     }
@@ -143,6 +154,7 @@ fn errors(error: BackendError) {
     is([Store(error), LosesWrite, CreatesTwice, IgnoresVersion]);
     is([SwapsMissing, NotAtomic, WrongStamp, FastClock]);
     is([CreatesNotAtomically, MixesKeys("how"), CutsRecords]);
+    is([ExpiresRecords, LaggingClock]);
 }
 
 fn futures(backend: Backend, key: &LockKey, now: impl Fn() -> Duration + Send + Sync + 'static) {
@@ -152,7 +164,12 @@ fn futures(backend: Backend, key: &LockKey, now: impl Fn() -> Duration + Send + 
     sends::<Answer<()>>(backend.sample_clock());
     sends::<Result<(), CheckError>>(backend.check(key.prefix()));
     sends::<Result<(), CheckError>>(backend.check_extended(key.prefix()));
+    sends::<Result<(), CheckError>>(backend.check_contract(key.prefix()));
     is::<Backend>(backend.with_wall_clock(now));
+}
+
+fn write_with_outcome(key: &LockKey, expected: Option<&Version>, draft: Draft<'_>) {
+    sends::<Answer<WriteOutcome<Version>>>(Table.write_with_outcome(key, expected, draft));
 }
 
 fn attempt<N: Default>(
@@ -253,6 +270,10 @@ mod kit {
     const _: fn(&LockKey) -> String = kit::hashed_name;
     const _: fn(&str) -> bool = kit::is_hashed_name;
     const _: fn(&'static str) -> BackendError = kit::invalid_url;
+
+    fn check_file_size(path: impl AsRef<std::path::Path>) -> std::io::Result<()> {
+        kit::check_file_size(path)
+    }
 
     fn send_over<C: Connect, T: Send + 'static, R>(
         pool: &Reconnecting<C>,

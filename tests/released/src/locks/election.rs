@@ -33,6 +33,7 @@ functions! {
         spawn: fn(&Election) -> Candidate,
         with_ttl: fn(Election, Duration) -> Election,
         with_renewal: fn(Election, RenewalPolicy) -> Election,
+        with_metric_label: fn(Election, &'static str) -> Election,
         watch: fn(&Election) -> LeaderWatch,
     }
     Term {
@@ -53,6 +54,10 @@ fields! {
 
 fn election<N: LockName, L: Into<String>>(locks: &Locks, name: N, label: L) -> Election {
     locks.election(name).with_label(label)
+}
+
+fn with_name(election: Election, name: impl Into<String>) -> Election {
+    election.with_name(name)
 }
 
 fn run<T, F: Clone + AsyncFnOnce(Term) -> T>(election: &Election, lead: F) {

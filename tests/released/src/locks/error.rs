@@ -123,6 +123,10 @@ fn lock_errors(error: LockError) {
         LockError::Closed { key, .. } => is::<LockKey>(key),
         LockError::NoRuntime { key, .. } => is::<LockKey>(key),
         LockError::Entropy { source, .. } => is::<Arc<dyn Error + Send + Sync>>(source),
+        LockError::TooManyStarts {
+            key, period, limit, ..
+        } => is::<(LockKey, String, u32)>((key, period, limit)),
+        LockError::Stopped { key, .. } => is::<LockKey>(key),
         _ => {}
     }
 }

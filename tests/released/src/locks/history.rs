@@ -5,7 +5,8 @@ use std::hash::Hash;
 use std::time::{Duration, SystemTime};
 
 use lock_core::{
-    DistributedLock, JobEvent, JobFailure, JobHistory, JobOutcome, LockError, PeriodGuard,
+    DistributedLock, JobEvent, JobFailure, JobHistory, JobOutcome, JobStarts, LockError,
+    PeriodGuard,
 };
 
 use crate::{sends, spawns};
@@ -15,6 +16,7 @@ types! {
     JobFailure: Copy, Display, Eq, Hash;
     JobHistory: Clone, Default, Eq;
     JobOutcome: Copy, Display, Eq, Hash;
+    JobStarts: Clone, Eq;
 }
 
 const _: [JobOutcome; 4] = [
@@ -40,11 +42,17 @@ fields! {
     }
     JobHistory {
         running: Option<JobEvent>, last_success: Option<JobEvent>, last_failure: Option<JobEvent>,
-        last_start: Option<JobEvent>,
+        last_start: Option<JobEvent>, starts: Option<JobStarts>,
     }
+    JobStarts { period: String, count: u32, limit: u32, }
 }
 
-functions! { JobHistory { latest: fn(&JobHistory) -> Option<&JobEvent>, } }
+functions! {
+    JobHistory {
+        latest: fn(&JobHistory) -> Option<&JobEvent>,
+        is_out_of_starts: fn(&JobHistory) -> bool,
+    }
+}
 
 fn futures(lock: &DistributedLock, guard: PeriodGuard, cause: JobFailure) {
     sends::<Result<JobHistory, LockError>>(lock.job_history());

@@ -58,6 +58,8 @@ functions! {
         any_result: fn(OncePer) -> OncePer,
         with_offset: fn(OncePer, Duration) -> OncePer,
         with_max_retries: fn(OncePer, u32) -> OncePer,
+        with_max_starts: fn(OncePer, u32) -> OncePer,
+        with_jitter: fn(OncePer, Duration) -> OncePer,
         with_metric_label: fn(OncePer, &'static str) -> OncePer,
     }
     Period {
@@ -67,7 +69,10 @@ functions! {
         name: fn(&Period) -> &str,
         remaining: fn(&Period) -> Duration,
     }
-    PeriodGuard { period: fn(&PeriodGuard) -> &Period, }
+    PeriodGuard {
+        period: fn(&PeriodGuard) -> &Period,
+        check_stop: fn(&PeriodGuard) -> Result<(), LockError>,
+    }
 }
 
 fn with<T, E: From<LockError>, F: AsyncFnOnce(&PeriodGuard) -> Result<T, E>>(
@@ -105,6 +110,7 @@ fn futures(lock: &DistributedLock, job: &OncePer, [one, other]: [PeriodGuard; 2]
     sends::<Result<Option<Result<u8, ()>>, LockError>>(job.run(async |_| Ok(1)));
     sends::<Result<Option<Result<u8, ()>>, LockError>>(job.try_run(async |_| Ok(1)));
     sends::<Result<(), LockError>>(job.repeat(async {}, async |_| Ok::<_, LockError>(1)));
+    sends::<LockError>(one.stopped());
     spawns::<Result<(), LockError>>(one.done());
     spawns::<()>(other.failed());
 }

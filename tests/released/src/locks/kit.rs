@@ -259,3 +259,22 @@ fn url(text: &str, why: impl Display) -> impl Iterator<Item = (&str, &str)> {
 const fn host_port(host: String, port: u16) -> HostPort {
     HostPort { host, port }
 }
+
+/// These parts are hidden, but the published stores use them with each later version of lock-core.
+mod for_published_stores {
+    use std::panic::{RefUnwindSafe, UnwindSafe};
+
+    use lock_core::backend::BackendError;
+    use lock_core::backend::kit::{self, Boxed, UrlParts, misplaced_password};
+
+    types! { Boxed<'_, u8>: Future<Output = u8>, RefUnwindSafe, UnwindSafe; }
+
+    const _: fn(&str) -> bool = misplaced_password::is_in;
+    const _: fn(&str) -> bool = misplaced_password::is_in_credentials;
+    const _: fn(UrlParts<'_>) -> bool = misplaced_password::is_in_address;
+    const _: fn(&str) -> BackendError = misplaced_password::error;
+
+    fn boxed<'a, F: Future + Send + 'a>(future: F) -> Boxed<'a, F::Output> {
+        kit::boxed(future)
+    }
+}

@@ -4,7 +4,9 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use lock_core::{LockBackend, LockGuard, Locks};
-use lock_testkit::{HeldLocks, eventually, eventually_blocking, mutations, stall};
+use lock_testkit::{
+    HeldLocks, eventually, eventually_blocking, mutations, seeded_mutations, stall,
+};
 
 use crate::{is, returns, sends};
 
@@ -38,4 +40,8 @@ fn hold(locks: &Locks, held: &HeldLocks, time: Duration) {
 
 fn mutate(valid: &str) -> impl Iterator<Item = String> {
     mutations(valid)
+}
+
+fn mutate_with_seed(valid: &str) -> impl Iterator<Item = String> {
+    seeded_mutations(valid)
 }

@@ -11,6 +11,8 @@ mod nemesis;
 mod proxy;
 #[cfg(unix)]
 mod redis_servers;
+#[cfg(unix)]
+mod tcp_fixture;
 
 use std::io;
 
@@ -25,11 +27,12 @@ types! {
     Ability: Copy, Eq, std::hash::Hash;
 }
 
-const _: [Ability; 4] = [
+const _: [Ability; 5] = [
     Ability::Shared,
     Ability::Counted,
     Ability::Mending,
     Ability::EachHolder,
+    Ability::PastLoss,
 ];
 
 functions! {

@@ -75,6 +75,21 @@ async fn a_released_holder_passes_the_lock_to_todays_parked_attempt() {
     assert_eq!(attempt(&stage, 1, LATE).await, None);
 }
 
+/// Version 0.1.5 added this lock, and `docs/formats.md` names its `classid`.
+#[tokio::test]
+async fn the_listener_of_a_parked_waiter_holds_an_advisory_lock_of_the_documented_class() {
+    let (stage, _) = held_by_released().await;
+    let lock = stage.lock().with_wait(TTL);
+    let waiter = Handle::current().spawn(async move { lock.acquire().await });
+    call_until_parked(&stage).await;
+    let modes = "SELECT DISTINCT mode FROM pg_locks
+        WHERE locktype = 'advisory' AND classid = 1717923427 AND granted";
+    assert_eq!(stage.server.sql(modes), "ShareLock");
+    assert!(as_holder(&stage, include_str!("parked/pass.sql")).await);
+    let guard = timeout(SOON, waiter).await.unwrap().unwrap().unwrap();
+    guard.release().await.unwrap();
+}
+
 /// The released waiter's parked attempt. Returns the fencing token, if the lock is granted.
 async fn park(stage: &Stage) -> Option<i64> {
     let (owner, ttl) = (OWNER.as_bytes(), ttl());

@@ -1,5 +1,5 @@
-//! The formats that df5f7b8, fe7698c, 6c28837 and 20176c1 added, as frozen literals. Today's
-//! version must understand them, and must write each field that those versions read.
+//! The formats that df5f7b8, fe7698c, 6c28837, 20176c1 and version 0.1.5 added, as frozen literals.
+//! Today's version must understand them, and must write each field that those versions read.
 
 mod candidates;
 mod claims;
