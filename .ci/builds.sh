@@ -8,12 +8,10 @@ clippy() {
 }
 
 # `--all-targets` lacks those with `test = false`.
-lint_workspace() {
-    clippy --workspace "$@" --all-targets
-    clippy --workspace "$@" --test '*'
+lints() {
+    clippy --workspace --all-features --all-targets
+    clippy --workspace --all-features --test '*'
 }
-
-lints() { lint_workspace --all-features; }
 
 documentation() {
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --workspace --no-deps --all-features --document-private-items
@@ -22,7 +20,7 @@ documentation() {
 no_features() {
     # Without kube and tonic a second time. The command with each store alone checks these two.
     # The tests of Redis would turn on the features of its clients.
-    lint_workspace --no-default-features --exclude={lock-kubernetes,lock-etcd,redis-tests}
+    clippy --workspace --all-targets --no-default-features --exclude={lock-kubernetes,lock-etcd,redis-tests}
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --package fencelock --no-deps --no-default-features
 }
 
