@@ -1,9 +1,9 @@
 //! Everything that the clones of one [`Locks`](crate::Locks) share.
 //!
 //! The store client and the wait queues are shared by all runtimes. Timers and tasks belong to one
-//! runtime, which may shut down while locks are still held. So each runtime gets its own
-//! *schedule*, the timer queue for its leases. The schedule is created when the runtime first uses
-//! a lock.
+//! runtime, which may shut down while locks are still held. So each runtime gets its own timer
+//! queue (`Schedule`) for its leases. The timer queue is created when the runtime first uses a
+//! lock.
 
 use std::fmt;
 use std::sync::{Arc, RwLock};

@@ -32,7 +32,8 @@ pub(crate) struct StoreSession {
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
-    /// How long the queue head waited for a flow-control permit before its latest attempt.
+    /// How long the queue head waited, before its latest attempt, for a permit of the semaphore
+    /// that limits concurrent requests to a slow store.
     pub(crate) queued: Duration,
     /// How long the store may hold back its response to the next attempt, while it waits for the
     /// lock to become free. Set only after a wake-up.
@@ -92,10 +93,11 @@ impl StoreSession {
     /// How long the store must keep the waiter's place in its queue after an attempt. The time must
     /// be long enough for the waiter's next attempt to arrive.
     ///
-    /// The time is one second for the delay between attempts, plus twice the sum of the last round
-    /// trip and the last wait for a flow-control permit. The sum is doubled because both may take
-    /// longer next time. The result is clamped to between 3 and 30 s. The upper limit exists
-    /// because the place of a frozen waiter blocks the waiters behind it for this long.
+    /// The result allows one second for the delay between attempts. It adds twice the time that the
+    /// last attempt took, including any wait for a permit to send it to a slow store, because the
+    /// next attempt may take longer. The result is clamped to between 3 and 30 s. The upper limit
+    /// exists because the place of a frozen waiter blocks the waiters behind it until the store
+    /// removes that place.
     pub(crate) fn max_silence(&self) -> Duration {
         let travel = self
             .round_trip

@@ -49,9 +49,9 @@ pub(super) struct FailedAttempt {
     pub(super) latency: Duration,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
-    /// Whether the store was already delivering wake-ups for the waiter's place in the store's
-    /// queue before this attempt. If so, the waiter cannot miss a wake-up between the attempt and
-    /// its subscription, so it need not retry right after subscribing.
+    /// Whether the store was already sending wake-ups to this waiter before this attempt. If so,
+    /// the waiter receives every wake-up since the attempt, even if it subscribes only afterwards.
+    /// It then need not retry right after subscribing.
     pub(super) listening: bool,
     /// Resolves when the release of the entry that this attempt may have created has got a response
     /// or has failed. `None` if the attempt cannot have created an entry.
@@ -130,8 +130,8 @@ impl Acquirer<'_> {
     /// Returns the timeout of an attempt.
     ///
     /// While the store is slow, a caller that retries gets a longer timeout (`Timeouts::extended`),
-    /// but at most the rest of its wait plus one operation timeout. In that case, `head` announces
-    /// the longer timeout to its wait queue, so that the other waiters do not consider it stalled
+    /// but at most the rest of its wait plus one operation timeout. The queue head announces the
+    /// longer timeout to its wait queue, so that the other waiters do not mistake it for stalled
     /// and replace it.
     fn begin_attempt(
         &self,

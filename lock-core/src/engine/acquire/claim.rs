@@ -15,8 +15,9 @@
 //! A claim only asks other processes to delay their attempts. Mutual exclusion does not depend on
 //! claims.
 //!
-//! Redis, PostgreSQL, MySQL and etcd have queues, but a waiter without wake-ups does not join them.
-//! So such a waiter uses claims to ask for the lock on these stores too.
+//! Redis, PostgreSQL, MySQL and etcd have queues, but a waiter that gets no wake-ups does not join
+//! the store's queue. So even on these stores, such a waiter creates a claim entry to ask other
+//! processes to let it acquire the lock next.
 //!
 //! # How long a waiter waits
 //!
@@ -256,13 +257,14 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Reads the claim entry under `key`, and returns its holder. Also returns `None` if the read
-    /// fails. The caller then sends its attempt, which reports the store's error.
+    /// Reads the entry under `key` with which a waiter asks to get the lock next, and returns the
+    /// holder of that entry. Returns `None` if there is no such entry, or if the read fails. After
+    /// a failed read, the caller sends its attempt, which reports the store's error.
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
         let store = Arc::clone(&self.context.store);
         let key = key.clone();
-        // Do not wait for a flow-control permit, because this read counts as part of the attempt
-        // that follows it.
+        // This read counts as part of the attempt that follows it. So send it without waiting for a
+        // permit of the semaphore that limits concurrent requests to the store.
         let timeouts = self.resolved.timeouts();
         let budget = store
             .admit_read(timeouts, timeouts.usual, Duration::ZERO)

@@ -103,7 +103,8 @@ impl<'a> Acquirer<'a> {
         Keys::of(self.key, self.resolved.names_key())
     }
 
-    /// Reports each delay of the retry policy to `counter`.
+    /// Makes this acquirer tell `counter` whenever a retry delay begins, so that `counter` can
+    /// count the retries across several waits.
     pub(crate) fn counting(mut self, counter: &'a RetryCounter) -> Self {
         self.counter = Some(counter);
         self
@@ -213,9 +214,10 @@ impl<'a> Acquirer<'a> {
         boxed(self.retry_until_granted(start, next)).await
     }
 
-    /// The retry loop. After a failed attempt, an iteration sleeps. Any other iteration waits until
-    /// the caller is the queue head. It then accepts a hand-off, lets a starving waiter of another
-    /// process go first (see `claim.rs`), or sends an attempt.
+    /// The retry loop. It sleeps after each failed attempt. Before each attempt, it waits until the
+    /// caller is the queue head. The head then accepts a hand-off if one is offered, and otherwise
+    /// sends the attempt. A new head may first let a starving waiter of another process acquire the
+    /// lock (see `claim.rs`).
     async fn retry_until_granted(
         &self,
         start: Moment,
@@ -289,9 +291,9 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // The previous holder checked the `LocalHandoff` limits only for the waiter to which it
-            // offered the lease. If that waiter did not accept and this caller got the lease
-            // instead, this caller's limits must still be checked.
+            // Check this caller's `LocalHandoff` limits if it got the lease in place of a waiter
+            // that did not accept it. The previous holder checked only the limits of the waiter to
+            // which it offered the lease.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {

@@ -43,7 +43,8 @@ pub(super) enum WakeReason {
 /// The inputs that can override the delay that the caller's options ask for.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Situation {
-    /// The minimum delay after the store has rejected an attempt.
+    /// The minimum delay after the store has rejected an attempt with a permanent error, such as a
+    /// wrong password.
     pub(super) backoff: Duration,
     /// The store's preferred polling interval, which replaces the default delay.
     pub(super) preferred: Option<Duration>,

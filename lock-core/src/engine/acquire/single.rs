@@ -73,8 +73,8 @@ impl Acquirer<'_> {
 
     /// Waits at most `limit` for the store to respond to the previous holder's release, because the
     /// lock is busy until then. The previous holder may have postponed its release to allow a
-    /// hand-off (`with_linger`). In that case, the caller's arrival triggers the hand-off or the
-    /// release.
+    /// hand-off (`with_linger`). If so, the caller's arrival in the wait queue ends the
+    /// postponement: the lease is either handed off to the caller or released.
     async fn enter_after_release(
         &self,
         start: Moment,

@@ -3,7 +3,8 @@
 //! - the release that cleans up after its last attempt, if that attempt may have left an entry,
 //! - a subscription to wake-ups,
 //! - a wake-up, or the end of its retry delay,
-//! - a flow-control permit, which a request to a slow store needs.
+//! - a permit of the semaphore that limits concurrent requests to a slow store
+//!   (`client/window.rs`).
 //!
 //! `wait.rs` decides which of these waits are needed. None of them lasts beyond the caller's time
 //! limit. Before each wait, the head tells its wait queue how long the wait can take (a
@@ -44,8 +45,8 @@ pub(super) struct Sleeper<'a> {
     /// When the last attempt finished.
     since: Moment,
     end_of_wait: Deadline,
-    /// Whether the next request must wait for a flow-control permit, because the last attempt was
-    /// slow.
+    /// Whether the last attempt was slow. If so, the next request must first get a permit from the
+    /// semaphore that limits concurrent requests to a slow store.
     needs_permit: bool,
     permit: Option<RequestPermit>,
 }
@@ -75,8 +76,8 @@ impl<'a> Sleeper<'a> {
         }
     }
 
-    /// Returns the queue head, and the flow-control permit for its next attempt if it has obtained
-    /// one.
+    /// Ends the wait, and returns the queue head. If the head had to get a permit to send a request
+    /// to a slow store, also returns that permit for use by the next attempt.
     pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
         (self.head, self.permit)
     }
@@ -96,8 +97,9 @@ impl<'a> Sleeper<'a> {
     }
 
     /// Subscribes to wake-ups, unless the waiter has already tried to subscribe for its current
-    /// place in the store's queue. Returns whether a new subscription is active. If subscribing
-    /// needed a flow-control permit, an attempt that follows immediately reuses that permit.
+    /// place in the store's queue. Returns whether a new subscription is active. On a slow store,
+    /// subscribing first waits for a permit of the semaphore that limits concurrent requests. An
+    /// attempt that follows immediately reuses that permit.
     pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
         if !self.store().has_wakeups() {
             return Ok(false);
@@ -159,9 +161,10 @@ impl<'a> Sleeper<'a> {
         Ok(self.has_wakeups())
     }
 
-    /// Sleeps for `pause`, and then waits for a flow-control permit if the queue head needs one. If
-    /// `listens` is set, a wake-up ends both the sleep and the wait for the permit, because the
-    /// lock is probably free, and the store may be reserving it for this waiter.
+    /// Sleeps for `pause`. If the last attempt was slow, then also waits for a permit of the
+    /// semaphore that limits concurrent requests. If `listens` is set, a wake-up ends both the
+    /// sleep and the wait for the permit, because the lock is probably free, and the store may be
+    /// reserving it for this waiter.
     ///
     /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the attempt after the
     /// previous wake-up failed.
@@ -188,9 +191,10 @@ impl<'a> Sleeper<'a> {
         Ok(true)
     }
 
-    /// Waits for a flow-control permit if the queue head needs one. Returns whether a wake-up
-    /// arrived before the permit. At the caller's time limit, the head continues without a permit,
-    /// because it always sends a last attempt before it gives up.
+    /// If the last attempt was slow, waits for a permit of the semaphore that limits concurrent
+    /// requests to the store. Returns whether a wake-up arrived before the permit. At the caller's
+    /// time limit, the queue head continues without a permit, because it always sends a last
+    /// attempt before it gives up.
     async fn wait_for_permit(&mut self, listens: bool) -> Result<bool, LockError> {
         if !self.needs_permit {
             return Ok(false);

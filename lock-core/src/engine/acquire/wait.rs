@@ -68,7 +68,8 @@ pub(super) struct RetryLoop<'a> {
     had_spurious_wakeup: bool,
     claimant: Claimant,
     refusal: Refusal,
-    /// The flow-control permit for the next attempt, if the caller had to obtain one.
+    /// The permit for the next attempt, from the semaphore that limits concurrent requests to a
+    /// slow store. `None` if the caller sends that attempt without a permit.
     pub(super) permit: Option<RequestPermit>,
     pub(super) outage: Retrying<'a>,
 }
@@ -117,10 +118,10 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // A waiter may replace a queue head whose retry delay is much longer than its own
-        // `longest_delay`. Disable that rule if this waiter has the default delay and the store
-        // prefers its own polling interval, because as the head, this waiter would poll at the
-        // store's interval.
+        // A waiter may replace a queue head that sleeps much longer than the waiter's own longest
+        // retry delay. Disable that rule if the store's preferred polling interval overrides this
+        // waiter's default delay. As the head, this waiter would poll at the store's interval too,
+        // so the replacement would gain nothing.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -175,8 +176,9 @@ impl<'a> RetryLoop<'a> {
         })
     }
 
-    /// Waits after a failed attempt until it is time for the next attempt, and returns the
-    /// `QueueHead` from `failed` for it. Fails if the caller must give up.
+    /// Waits after the attempt `failed` until it is time for the next attempt. Returns the
+    /// `QueueHead` that `failed` contains, which the caller needs to send the next attempt. Fails
+    /// if the caller must give up.
     pub(super) async fn wait_for_retry(
         &mut self,
         failed: FailedAttempt,
@@ -290,8 +292,9 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Tells the logger of store outages whether a failed attempt got an error or a busy response.
-    /// Called only for an attempt that will be retried.
+    /// Reports a failed attempt to the logger of store outages: an error may indicate an outage,
+    /// and a busy response shows that the store works. Called only for an attempt that will be
+    /// retried.
     fn report(&mut self, failure: &AttemptFailure) {
         // Log an error only if the caller may wait for a long time. A caller with a short time
         // limit soon gets the error as its result.
@@ -361,8 +364,9 @@ impl<'a> RetryLoop<'a> {
     }
 
     /// Returns the polling interval that the store prefers, if it has one. Returns `None` if the
-    /// caller has configured its own interval, which takes precedence. The option that counts is
-    /// the recheck interval if `reason` is `Recheck`, and the retry delay for any other `reason`.
+    /// caller has configured its own interval, which takes precedence. If `reason` is `Recheck`,
+    /// the caller's own interval is its recheck interval (how often it polls in case a wake-up was
+    /// lost). For any other `reason`, it is the caller's retry delay.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

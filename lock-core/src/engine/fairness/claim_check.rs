@@ -21,8 +21,9 @@ const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_
 const ROUND_TRIPS: u32 = 32;
 
 /// How many times this process must release a lock before it checks whether a waiter of another
-/// process has asked to go next. A waiter asks only after it was overtaken, and with fewer releases
-/// this process cannot have overtaken it.
+/// process has asked to acquire the lock next. A waiter asks only after it has seen the lock go to
+/// another caller during its wait. A process that has held the lock only once cannot be starving
+/// that waiter.
 const MIN_RELEASES: u8 = 2;
 
 /// If this process has neither held nor waited for a lock for this long, the lock's `ClaimTimer`
@@ -85,7 +86,9 @@ impl StoppedTimers {
         self.0.push_back(StoppedTimer { key, at, timer });
     }
 
-    /// Resumes the timer of `key` with the time that it had left, or starts a new timer.
+    /// Returns the timer that says when to check whether a waiter of another process has asked to
+    /// acquire the lock `key` next. If the lock's timer was stopped recently, resumes it with the
+    /// time that it had left. Otherwise starts a new timer.
     pub(crate) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
         let hash = key.short_hash();
         let index = self.0.iter().rposition(|stopped| stopped.key == hash);

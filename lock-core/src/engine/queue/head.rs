@@ -46,9 +46,10 @@ pub(crate) struct QueueHead<H: Holding> {
 pub(crate) struct HeadPosition<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
-    /// The number that identifies this head to its queue. The queue changes its own number with
-    /// each new head, so a mismatch means that this head was replaced. The field is zero if this
-    /// value no longer represents the head, or if it never belonged to a queue.
+    /// The version number that the queue had when this task became its head. The queue gets a new
+    /// version number with each new head, so a mismatch means that this head was replaced. The
+    /// field is zero if this value no longer represents the head, or if it never belonged to a
+    /// queue.
     generation: u64,
 }
 
@@ -63,9 +64,8 @@ impl<H: Holding> QueueHead<H> {
         Self {
             position: HeadPosition::new(queues, key, promotion.generation),
             rank,
-            // A reader or semaphore task discards the session that it inherits from the previous
-            // head, because that session's place in the store's queue was requested for an
-            // exclusive lock.
+            // A reader or semaphore task does not keep the previous head's subscription and place
+            // in the store's queue, because that place was requested for an exclusive lock.
             session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
@@ -222,9 +222,10 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// Records in the queue that the store has granted the lock, and that `lease` now holds it.
-    /// Returns the number from which the lease can [restore](HeadPosition::restore) its
-    /// `HeadPosition`. For a reader or semaphore task, the lease does not block the queue: the task
-    /// leaves the queue, and the result is zero.
+    /// Returns the queue's version number. The lease keeps that number, so that it can later
+    /// [restore](HeadPosition::restore) its `HeadPosition` and let the next waiter become the head.
+    /// A reader or semaphore task does not block the queue while it holds the lock. It leaves the
+    /// queue instead, and the result is zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -302,8 +303,9 @@ impl<H: Holding> HeadPosition<H> {
         }
     }
 
-    /// Rebuilds the handle to the head of a wait queue from the number that `into_generation`
-    /// returned. Returns `None` for zero, which means that the lease does not occupy the head.
+    /// Rebuilds a `HeadPosition` from `generation`, the queue's version number that a lease has
+    /// stored. Returns `None` if the number is zero, which means that the lease does not block the
+    /// wait queue.
     pub(crate) fn restore(
         queues: &Arc<WaitQueues<H>>,
         key: &LockKey,
@@ -312,9 +314,9 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Converts this handle into the number from which `restore` can rebuild it, without letting
-    /// the next waiter become the head. A lease stores only this number, because it already has the
-    /// other fields of the handle.
+    /// Consumes this value without letting the next waiter become the head, and returns the queue's
+    /// version number, from which `restore` can rebuild the value. A lease stores only this number,
+    /// because it already has the key and the wait queues.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }

@@ -229,9 +229,9 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The stalled waiter that the caller replaces may have been offered a lease. That
-                // lease has expired, because `local_holder` above would have found a valid one, so
-                // it must be released.
+                // The stalled waiter that the caller replaces may have been offered a lease by
+                // hand-off. Release that lease. It has expired, because a valid lease would have
+                // made this function return early with a busy error.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -254,8 +254,8 @@ impl<H: Holding> WaitQueues<H> {
     ///
     /// # Errors
     ///
-    /// Fails if a task of this process holds the lock exclusively, or if that task's release is
-    /// still in flight.
+    /// Fails if a task of this process holds the lock exclusively. Also fails if the release of
+    /// such a task is still pending, unless that release is overdue or the queue has waiters.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -334,8 +334,9 @@ impl<H: Holding> WaitQueues<H> {
         Entered::Waiter(waiter)
     }
 
-    /// Whether the lock is still held by the lease that `generation` identifies, and no waiter is
-    /// in its queue. If so, the next waiter to arrive calls [`Holding::waiter_arrived`].
+    /// Whether a lease still holds the lock, and no waiter is in the lock's queue. `generation` is
+    /// the queue's version number that the lease remembers. If the result is `true`, the next
+    /// waiter to arrive calls [`Holding::waiter_arrived`].
     pub(crate) fn is_held_without_waiters(&self, key: &LockKey, generation: u64) -> bool {
         let mut shard = self.shard(key);
         let queue = shard.current(key, generation);

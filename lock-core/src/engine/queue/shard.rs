@@ -44,8 +44,8 @@ impl<H> Default for Shard<H> {
 /// The result of removing a waiter.
 pub(super) enum Removal<H> {
     Done(AfterUnlock<H>),
-    /// The waiter was about to get a lease by hand-off. It has been made the queue head, so that it
-    /// can give the lease back.
+    /// The removed waiter had been offered a lease by hand-off. It has been made the queue head,
+    /// because only a head can pass that lease on to the next waiter or have it released.
     MustReturnLease(Promotion<H>),
 }
 
@@ -126,9 +126,9 @@ impl<H: Holding> Shard<H> {
         AfterUnlock::wake(queue.offer_position(next, now)).with_session(replaced)
     }
 
-    /// Whether the queue head that `generation` identifies must now check if a waiter of another
-    /// process has asked to acquire the lock next. Starts the timer for these checks if it is not
-    /// running yet.
+    /// Whether the queue head must now check if a waiter of another process has asked to acquire
+    /// the lock next. `generation` is the queue's version number that the head remembers. Starts
+    /// the timer for these checks if it is not running yet.
     pub(super) fn is_claim_check_due(
         &mut self,
         key: &LockKey,

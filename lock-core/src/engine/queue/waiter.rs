@@ -116,8 +116,9 @@ impl<H: Holding> QueuedWaiter<H> {
     }
 
     /// Lets a reader or semaphore task that is about to give up send one last attempt, outside the
-    /// queue. Returns `Some` only if the task was held back just by the limit on concurrent
-    /// attempts, because the lock may then still have room for another holder.
+    /// queue. Only a limited number of such tasks may send attempts concurrently. Returns `Some` if
+    /// that limit is the only reason why this task is still waiting, because the lock may then have
+    /// room for another holder.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;

@@ -117,9 +117,10 @@ impl<'a> CleanupGuard<'a> {
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
-    /// `keep` is dropped when the first background release gets a response or fails. Pass `None` if
-    /// the caller first sends a release of its own. That release may remove the entry, so the
-    /// background release then does not report a missing entry as a lost lock.
+    /// `keep` is dropped when the first background release gets a response or fails. Pass `None`
+    /// for `keep` if the caller sends a release itself before it drops the guard. The caller's
+    /// release may remove the entry, so with `None`, the background release does not report a
+    /// missing entry as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -204,9 +205,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 
     async fn run(&mut self, delay: Option<EndDelay>) {
         if self.call.is_none() {
-            // This task was restarted because its runtime shut down during the second phase of
-            // `watch_for_entry`, which only waits for a stalled attempt. Stop here, because that
-            // phase must not delay the exit of the process.
+            // This task was restarted on another thread because its runtime shut down. It had
+            // reached its last phase, which only sends further releases in case a stalled attempt
+            // still creates the entry. Stop here, because that phase must not delay the exit of the
+            // process.
             return;
         }
         let was_slow = needs_permit(self.took, self.timeouts);
@@ -320,9 +322,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
-            // Pretend that the last request was fast, so that `release` does not wait for a
-            // flow-control permit. The permits may belong to tasks of the runtime that is shutting
-            // down.
+            // After a slow request, `release` waits for a permit of the semaphore that limits
+            // concurrent requests. Tasks of the runtime that is shutting down may hold all of these
+            // permits. So pretend that the last request was fast, which skips that wait.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
             let is_rejected = self.took < SLOW_FAILURE;
@@ -336,11 +338,13 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         let start = Moment::now();
         let mut request_permit = None;
         // The attempt may have failed because the store is overloaded. So if the last request was
-        // slow, wait for a flow-control permit, in order not to add to the overload.
+        // slow, avoid adding to the load: first get a permit from the semaphore that limits
+        // concurrent requests.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait for the permit, and count a timeout as a failed release. After each
-            // failed release, the task exits if its attempt was evicted from `AbandonedAttempts`, a
-            // list of limited size. This bounds the number of background tasks in a long outage.
+            // Limit the wait for the permit, and count a timeout as a failed release. After a
+            // failed release, this task exits if newer attempts have evicted its attempt from
+            // `AbandonedAttempts`, the bounded list of attempts that got no response. So background
+            // tasks cannot pile up here during a long outage.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

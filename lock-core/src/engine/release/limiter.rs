@@ -1,9 +1,9 @@
 //! Limits the number of background releases that are in flight on one runtime.
 //!
 //! An application can drop many thousands of guards in one statement. Their releases queue here,
-//! and the timeout of a release starts only when it is sent. The limit is higher than the store
-//! client's flow-control limit for other requests, because each release frees a lock that another
-//! process may be waiting for.
+//! and the timeout of a release starts only when it is sent. This limit is higher than the initial
+//! limit on concurrent retries to a slow store (`client/window.rs`), because each release frees a
+//! lock that another process may be waiting for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
