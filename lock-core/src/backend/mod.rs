@@ -116,10 +116,10 @@ pub mod threaded;
 ///   backend has confirmed a [`Renew::Exactly`], no late copy of that request may undo a later
 ///   renewal, unless the backend declares [`Capabilities::resends`].
 ///
-/// Different clients may consider an entry expired at different times, but never before its ttl has
-/// passed. A client that does not yet consider the entry expired may still renew it, until a write
-/// removes the entry. Such a renewal cannot cause a second holder, because another client must
-/// first replace the entry to get the lock.
+/// Clients may disagree on when an entry has expired, but no client may consider it expired before
+/// its ttl has passed. A client that still considers the entry valid may renew it, as long as no
+/// other write has removed the entry. Such a late renewal cannot cause a second holder, because
+/// another client must first replace the entry to get the lock.
 ///
 /// The conformance tests of `lock-testkit` check this contract. Each rule in the documentation of
 /// this trait and its methods is followed by the names of the tests that check it.
@@ -235,9 +235,9 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
     /// Returns each holder of `key`, for [`Election::candidates`](crate::Election::candidates). It
-    /// changes nothing. The default implementation fails with
-    /// [`Unsupported`](BackendErrorKind::Unsupported). A store that implements
-    /// [`details`](force::ForceRelease::details) returns the same result here.
+    /// changes nothing in the store. The default implementation fails with
+    /// [`Unsupported`](BackendErrorKind::Unsupported). If the backend implements
+    /// [`details`](force::ForceRelease::details), this method returns the same result as `details`.
     async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         let _ = key;
         let what = "listing all holders of a lock";

@@ -1,4 +1,4 @@
-//! The owners of attempts that the store may still apply.
+//! Tracks the owners of attempts that got no response, and that the store may still apply.
 //!
 //! If an attempt got no response, its write may be stalled in the store. It can then create its
 //! entry even after a release has found no entry to remove. This list remembers the owners of such
@@ -18,7 +18,7 @@ use crate::types::owner::Owner;
 /// created an entry, the entry expires with its ttl.
 const MAX_ATTEMPTS: usize = 1024;
 
-/// The key, the owner, and the owner's [`Holder::id`].
+/// An attempt that got no response: its lock's key, its owner, and the owner's [`Holder::id`].
 type AbandonedAttempt = (LockKey, Owner, NonZeroU32);
 
 #[derive(Default)]

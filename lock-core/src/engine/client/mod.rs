@@ -69,23 +69,23 @@ pub(crate) struct StoreClient {
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
-    /// The requests in flight that a `try_acquire` must wait for, and that no wait queue knows
-    /// about. Each one either releases a lease that is not attached to a wait queue, or gives up a
-    /// waiter's place in the store's queue.
+    /// The releases in flight that `try_acquire` waits for, so that its attempt does not find the
+    /// lock still busy. This covers only the releases that do not already block this process's wait
+    /// queue. Giving up a waiter's place in the store's queue counts as a release too.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
     window: Window,
     /// Counts the scheduled jobs whose future is being polled right now, or has just completed. A
-    /// shutdown stops new polls and waits for this count before it releases any lock, so that no
-    /// job succeeds after its lock was released.
+    /// shutdown stops polling the jobs, and waits for this count to reach zero before it releases
+    /// any lock, so that no job succeeds after its lock was released.
     pub(crate) job_polls: Arc<InFlight>,
     /// Counts the tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
     /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
-    /// The number of successful job runs whose *note* is missing, or would expire too early. A note
-    /// is the entry in the store that records the state of a run.
+    /// The number of jobs that have succeeded but may run again, because the store entry that
+    /// records the success has not been written, or would expire too early.
     pub(crate) unrecorded_jobs: AtomicUsize,
     /// The entries that this process wrote to record the start of a scheduled job, and then
     /// withdrew because the job did not start. The store may still have these entries, but they
@@ -143,8 +143,9 @@ impl StoreClient {
         }
     }
 
-    /// Waits for a flow-control permit, for a caller that [needs one](needs_permit). Returns `None`
-    /// if the caller must continue without a permit, for example after a shutdown has begun.
+    /// Waits for a permit from the semaphore that limits concurrent requests to a slow store. A
+    /// caller [needs one](needs_permit) if its last request was slow. Returns `None` if the caller
+    /// must continue without a permit, for example after a shutdown has begun.
     pub(crate) async fn request_permit(&self, timeouts: Timeouts) -> Option<RequestPermit> {
         self.unless_closed(pin!(self.window.enter(timeouts)))
             .await?

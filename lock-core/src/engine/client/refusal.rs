@@ -12,8 +12,8 @@ use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
 /// A waiting caller gives up after the store has rejected its requests for this long, so that the
-/// program can be restarted with a new password. The rejections during a restart of the store or a
-/// password rotation end sooner.
+/// program can be restarted with a new password. The limit is long enough to survive the temporary
+/// rejections during a restart of the store or a password rotation.
 pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 
 /// Tracks the permanent errors that one waiting caller has received since its last successful
@@ -49,9 +49,9 @@ impl Refusal {
         (may_pass && self.before < LONGEST_REFUSAL).then(|| self.backoff.next_pause())
     }
 
-    /// Sleeps before a request that failed with `error` is retried, for a holder that has no retry
-    /// policy of its own. Returns `error` instead if a retry cannot help, or if the delay would use
-    /// up `time_left`.
+    /// Sleeps for the backoff delay after a request has failed with `error`. Scheduled jobs call
+    /// this before they retry a request, such as a write of their state. Returns `error` without
+    /// sleeping if a retry cannot help, or if the delay would use up `time_left`.
     #[cfg(feature = "calendar")]
     pub(crate) async fn wait_for_retry(
         &mut self,

@@ -1,14 +1,15 @@
 //! The request path: the only code in the engine that calls the backend, or applies a timeout to a
 //! request.
 //!
-//! Every request takes the same steps, in [`StoreClient::send`]:
+//! Requests take the following steps in [`StoreClient::send`]. A subscription to wake-ups does not
+//! go through `send`, and skips the first step.
 //!
 //! 1. The request counts as in flight, so that a shutdown waits for it.
 //! 2. The backend's future runs until it completes, or until the timeout of its [`Budget`].
 //! 3. After a timeout, the future is polled once more and then dropped. This lets a backend that is
 //!    still waiting for a connection report that nothing was sent.
-//! 4. The latency is recorded, with or without a response. If the request has a flow-control
-//!    permit, the permit is given back.
+//! 4. The latency is recorded, with or without a response. If the request has a permit from the
+//!    semaphore that limits concurrent requests (`window.rs`), the permit is given back.
 //!
 //! The future of a request is always dropped before the request is retried, except in
 //! [`StoreClient::renew_on`]. Backends rely on that drop to detect an unresponsive connection, and
@@ -39,7 +40,8 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The timeout of one request, and its flow-control permit if it has one.
+/// The timeout of one request. If the request needed a permit from the semaphore that limits
+/// concurrent requests (`Window`), this value also holds that permit.
 pub(crate) struct Budget {
     since: Moment,
     timeout: Duration,
@@ -64,9 +66,9 @@ impl Budget {
         }
     }
 
-    /// Passes the lock's renewal timeout to the connection code in `backend::kit`. If this request
-    /// needs a new connection and the login hangs, that code derives from this timeout when to
-    /// start another login, as it does for a renewal of the lock.
+    /// Passes the lock's renewal timeout to the connection code in `backend::kit`. That code uses
+    /// the timeout to decide how long a login may hang before it starts another login. So if this
+    /// request needs a new connection, it connects with the same timing as a renewal of the lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);
         self
@@ -79,14 +81,15 @@ impl Budget {
         self
     }
 
-    /// Attaches a flow-control permit, which is given back when the request ends.
+    /// Attaches a permit from the semaphore that limits concurrent requests. The permit is given
+    /// back when the request ends.
     pub(crate) fn with_permit(self, permit: Option<RequestPermit>) -> Self {
         Self { permit, ..self }
     }
 }
 
-/// The timeout and the flow-control permit of a read. Only [`StoreClient::admit_read`] creates this
-/// type, so no read can bypass flow control by accident.
+/// The timeout of a read, and its permit from the semaphore that limits concurrent requests. Only
+/// [`StoreClient::admit_read`] creates this type, so no read can bypass that limit by accident.
 pub(crate) struct ReadBudget(Budget);
 
 impl StoreClient {
@@ -216,9 +219,9 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Waits at most `time_to_spare` for a flow-control permit, and returns the `ReadBudget` that a
-    /// read requires. If no permit is available in time, the read is sent without a permit. The
-    /// read's `timeout` starts after this wait.
+    /// Waits at most `time_to_spare` for a permit from the semaphore that limits concurrent
+    /// requests, and returns the `ReadBudget` that a read requires. If no permit is available in
+    /// time, the read is sent without a permit. The read's `timeout` starts after this wait.
     pub(crate) async fn admit_read(
         &self,
         timeouts: Timeouts,
@@ -295,7 +298,7 @@ impl StoreClient {
     }
 
     /// Runs `call` with the timeout of the `Budget`. Then records the latency, which determines the
-    /// timeouts of later requests and the number of flow-control permits.
+    /// timeouts of later requests, and how many requests may be sent concurrently to a slow store.
     fn within<T>(
         &self,
         name: &'static str,

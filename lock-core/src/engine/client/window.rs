@@ -16,9 +16,9 @@
 //! servers.
 //!
 //! A read waits for a permit whenever its caller can afford the delay, even if the store is fast.
-//! The reason is that many scheduled jobs start at the same time, and each job sends a dozen reads
-//! before it could notice that the store is slow. Each write of a job follows a read, so limiting
-//! the reads also limits the writes.
+//! Many scheduled jobs start at the same time, and each job sends a dozen reads before it could
+//! notice that the store is slow. Without permits, these reads could overload the store. Each write
+//! of a job follows a read, so limiting the reads also limits the writes.
 //!
 //! # The number of permits
 //!
@@ -45,9 +45,9 @@ use crate::runtime::duration::divide;
 use crate::runtime::mutex::lock;
 use crate::runtime::timer;
 
-/// The minimum number of permits. The window returns to this number when no permit is in use.
-/// Failures never reduce the number below this minimum, so the window needs no time to recover
-/// after an outage.
+/// The minimum number of permits in the semaphore that limits concurrent requests. The number of
+/// permits is reset to this value when no permit is in use. Failures never reduce the number below
+/// this minimum, so the request rate needs no time to recover after an outage.
 const MIN_SIZE: usize = 32;
 
 /// A semaphore that limits one client's concurrent requests to a slow store. Its number of permits
@@ -75,9 +75,9 @@ pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 /// `took` this long. The threshold is a quarter of the operation timeout, so that flow control
 /// takes effect before requests time out.
 ///
-/// `took` includes the time that the last request waited for its permit. Flow control keeps the
-/// responses themselves fast. So if `took` excluded that wait, all callers would stop asking for
-/// permits at the same moment, and overload the store again.
+/// `took` includes the time that the last request waited for its permit. While the permits limit
+/// the load, the store itself responds quickly. So if `took` excluded that wait, every request
+/// would look fast, and all callers would stop asking for permits and overload the store again.
 pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }

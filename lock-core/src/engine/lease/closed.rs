@@ -1,4 +1,5 @@
-//! A lease that has ended for its holder, but whose entry is needed for one more request.
+//! Keeps a lock's entry in the store after its lease has ended, until a scheduled job has recorded
+//! its success.
 //!
 //! A job must record its success while it still holds the lock, or the next holder would run the
 //! job again. So when the job finishes, its guard becomes invalid immediately, but the entry stays
@@ -29,14 +30,15 @@ pub(crate) struct ClosedLease {
     validity: Validity,
     /// Renewals never extend the entry beyond this time.
     limit: Deadline,
-    /// The latest time at which the entry could expire, as known when the lease was closed. The
-    /// `validity` field was copied just before the lease was closed, so it may miss a renewal that
-    /// started in between. This time accounts for such a renewal.
+    /// The latest time at which the entry could expire, as known when the lease ended. The
+    /// `validity` field was copied from the lease just before the lease ended, so that field misses
+    /// a renewal that started after the copy was made. `latest_expiry` includes such a renewal.
     latest_expiry: Deadline,
 }
 
 impl Lease {
-    /// Ends the lease for its holder. Fails if it has already ended.
+    /// Ends the lease for its holder, but keeps the entry in the store, so that the caller can
+    /// release it later through the returned value. Fails if the lease has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
         // Copy the lease's deadline and expiry before calling `close`, because `close` moves the
@@ -64,12 +66,12 @@ impl Lease {
 }
 
 impl ClosedLease {
-    /// Keeps renewing the entry, and returns once the entry may have expired or is lost. This helps
-    /// while a store rejects new entries but still renews existing ones, as Redis does when it is
-    /// out of memory.
+    /// Keeps renewing the entry, and returns once the entry may have expired or is lost. A job thus
+    /// keeps its lock while it retries the write that records its success. This helps while a store
+    /// rejects new entries but still renews existing ones, as Redis does when it is out of memory.
     ///
-    /// Renewals stop after two minutes (`LONGEST_REFUSAL`), at a shutdown, or at the hold limit of
-    /// the lock's renewal policy.
+    /// Renewals stop after two minutes (`LONGEST_REFUSAL`), at a shutdown, or when they would keep
+    /// the lock for longer than `RenewalPolicy::hold_at_most` allows.
     pub(crate) async fn keep_alive(&mut self) {
         let lease = Arc::clone(self.call.get());
         let store = lease.store();

@@ -134,9 +134,9 @@ impl Lease {
         self.reschedule(&self.context.store.call(), || self.hand_off(now))
     }
 
-    /// Disables the hand-off, because a database transaction may verify that this lock is held, and
-    /// rely on that until it ends. Without a hand-off, the next waiter must acquire the lock from
-    /// the store, which can block that waiter until the transaction ends.
+    /// Disables the hand-off for this lease, because a database transaction may verify that the
+    /// lock is held, and rely on that result until it ends. The store can block the next holder
+    /// until the transaction ends, but a hand-off would bypass the store.
     pub(crate) fn forbid_handoff(&self) {
         self.state().is_checked = true;
     }
@@ -231,17 +231,18 @@ impl Lease {
             return;
         }
         // The offer cannot be withdrawn, because a waiter has taken it from the wait queue. If that
-        // waiter has not accepted the lease yet, schedule another check. That keeps the lease in
-        // the timer queue, where a shutdown looks for the leases to release.
+        // waiter has not accepted the lease yet, set a timer to check the offer again. The timer
+        // keeps the lease in the timer queue, where a shutdown looks for the leases to release.
         let mut state = self.state();
         if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
         }
     }
 
-    /// Accepts an offered hand-off, and returns the lease for the new guard. That lease uses the
-    /// waiter's `options` and `linger` time, and counts as held from `now`. Returns `None` if the
-    /// lease is no longer offered, or has reached its deadline.
+    /// Accepts an offered hand-off, and returns the lease for the new guard. The new lease uses the
+    /// waiter's `options`, and counts as held from `now`. After its release, it may keep its entry
+    /// for at most `linger`, in case another local waiter arrives. Returns `None` if the lease is
+    /// no longer offered, or has reached its deadline.
     ///
     /// The new lease is not renewed yet. The caller must start its renewals by passing the returned
     /// `InFlightCall` to [`activate`](Self::activate).
@@ -321,7 +322,8 @@ impl Lease {
         self.deadline().left(now)
     }
 
-    /// Offers a lease that was not accepted to another waiter, or releases it.
+    /// Offers the lease to another waiter after the previous waiter did not accept the hand-off. If
+    /// no waiter can take the lease, releases it.
     fn offer_again(self: &Arc<Self>, position: HeadPosition) {
         let mut state = self.state();
         if state.entry != EntryState::Offered {

@@ -63,7 +63,8 @@ impl Lease {
             return;
         }
         // Change the state while holding the mutex, so that only one of several concurrent callers
-        // offers or releases the lease. `Open` does not make the previous guard valid again.
+        // offers or releases the lease. Setting the state back to `EntryState::Open` does not make
+        // the released guard valid again.
         state.entry = EntryState::Open;
         self.reschedule(&self.context.store.call(), || self.offer_or_release(state));
     }

@@ -1,10 +1,10 @@
 //! Allows only one request at a time for each lease: a change of the entry's expiry, or a
 //! hand-over, waits until the request in flight has finished.
 //!
-//! An automatic renewal that is due goes before a waiting call of `extend` or `renew_for`. A
-//! renewal has a much longer timeout than those calls, so on a slow store it may be the only
-//! request that can succeed. A holder that calls `renew_for` in a loop must therefore not starve
-//! the renewals.
+//! An automatic renewal that is due goes before a waiting call of `extend` or `renew_for`, so that
+//! a holder that calls `renew_for` in a loop cannot starve the renewals. This matters on a slow
+//! store: a renewal has a much longer timeout than those calls, so it may be the only request that
+//! can succeed.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -55,8 +55,8 @@ impl Lease {
         Some(UpdatePermit(Arc::clone(self)))
     }
 
-    /// The error for an update that timed out before it was sent, while waiting for an earlier
-    /// request.
+    /// The error for a request that was never sent, because it timed out while waiting for an
+    /// earlier request of the same lease to finish.
     pub(super) fn update_in_progress(&self) -> LockError {
         let source = BackendError::transient(
             "timed out waiting for the store to respond to an earlier renewal",

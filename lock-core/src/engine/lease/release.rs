@@ -51,9 +51,9 @@ pub(super) enum Successor {
     /// Blocks the lock's wait queue. When this value is dropped, the next waiter becomes the queue
     /// head.
     Queue { _position: HeadPosition },
-    /// Marks the release as pending, for a lease that does not block a wait queue, such as that of
-    /// a shared lock. Calls that try only once, like `try_acquire`, wait for the pending release
-    /// before they send their attempt.
+    /// Records that a release of the lock is in flight. Calls that try only once, like
+    /// `try_acquire`, wait for that release before they send their attempt. This variant is for a
+    /// lease that does not block a wait queue, such as the lease of a shared lock.
     Anyone { _pending: PendingRelease },
 }
 
@@ -124,9 +124,9 @@ impl Lease {
         if self.try_hand_off() {
             // Yield so that the next holder can start, because the caller may keep computing
             // without another await. Do not use tokio's `yield_now`, which resumes this task only
-            // when no other task is ready. By then, all waiters could have had the lock, and the
-            // last one would have released it in the store. This caller could then not get another
-            // hand-off.
+            // when no other task is ready. By that time, every waiter could have had the lock, and
+            // the last waiter would have released it in the store. A caller that locks in a loop
+            // would then need a round trip to get the lock again, instead of a hand-off.
             let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
@@ -159,8 +159,9 @@ impl Lease {
         Shield::new(self.schedule.runtime(), call).await
     }
 
-    /// Sends the release, and waits for the response for one operation timeout, counted from `now`.
-    /// `now` stands in for the current time, so the caller must not have awaited since reading it.
+    /// Sends the release, and waits at most one operation timeout for the response. The timeout
+    /// counts from `now`, which must be current: the caller must not await between reading the
+    /// clock and calling this method.
     pub(super) fn send_release(
         &self,
         now: Moment,

@@ -35,7 +35,8 @@ use crate::telemetry;
 /// renewal interval, for a random `n`, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
-/// Jitter: a renewal comes after 95 to 100 % of the interval.
+/// The lower bound of the renewal jitter, as a numerator over `PARTS`. A renewal is due after a
+/// random 95 to 100 % of the renewal interval.
 const MIN_PARTS: u32 = 973;
 
 /// How to renew a lease that is due.
@@ -47,9 +48,10 @@ pub(super) struct RenewalPlan {
 }
 
 impl Lease {
-    /// Schedules the first renewal of a new lease. The lease also takes over from the queue `head`,
-    /// and blocks the lock's other waiters while it is held. `call` makes a shutdown wait for the
-    /// attempt or the hand-off that produced the lease.
+    /// Schedules the first renewal of a new lease. If the acquiring task is the queue `head`, the
+    /// lease takes its place at the front of the wait queue, so that the other waiters send no
+    /// attempts while the lock is held. `call` makes a shutdown wait for the attempt or the
+    /// hand-off that produced the lease.
     pub(crate) fn activate(
         self: &Arc<Self>,
         call: &InFlightCall,
@@ -108,7 +110,8 @@ impl Lease {
         (due.saturating_sub(age), divide(interval, 16))
     }
 
-    /// Schedules the lease to be checked in `after`, or at its deadline if that is earlier.
+    /// Sets the lease's timer to fire when the delay `after` has passed, or at the lease's deadline
+    /// if that is earlier.
     pub(super) fn schedule_at(
         self: &Arc<Self>,
         state: &mut StateGuard<'_>,
@@ -214,8 +217,9 @@ impl Lease {
             return None;
         }
         state.is_updating = true;
-        // If the holder has extended the entry beyond the ttl, ask for that longer time, so that
-        // the lease does not forget the extension.
+        // If the holder has extended the entry beyond the configured ttl, renew it for its whole
+        // remaining time. The lease takes the entry's expiry from the last confirmed request, so
+        // after a renewal for the shorter ttl, it would underestimate that expiry.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
         Some((sent, state.route, self.current_renewal_timeout(&state)))
@@ -239,10 +243,10 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually `plan_renewal` has already set the timer for the next renewal. But if the
-            // previous deadline was earlier than that renewal, it set the timer to the deadline
-            // instead, and the renewal must be scheduled now. A timer for a deadline is
-            // recognizable because it is exact: unlike a renewal's timer, it must not fire early.
+            // Usually `plan_renewal` has already set the lease's timer for the next renewal. But if
+            // the old deadline came before that renewal, the timer is set to the deadline instead,
+            // so the next renewal must be scheduled now. `is_exact` detects this case: a timer for
+            // a deadline must not fire early, while a timer for a renewal may.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 // Leave a gap before the next renewal. If each response takes a whole renewal
                 // interval, back-to-back renewals would starve calls such as `extend`, which wait

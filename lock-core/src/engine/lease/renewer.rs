@@ -93,9 +93,10 @@ impl Scheduled for Lease {
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// On a store with `merged_renewals`, this task sends all requests whose timeout rounds up to
-    /// this value, including those that become due while a call is in flight. `None` if the task
-    /// sends only its initial batch and the retries of that batch.
+    /// The rounded timeout of the requests that this task sends, on a store that handles one call
+    /// at a time (`merged_renewals`). The task sends all requests whose timeout rounds up to this
+    /// value, including those that become due while a call is in flight. `None` if the task sends
+    /// only its initial batch and the retries of that batch.
     class: Option<Duration>,
     /// The requests of the next call.
     queued: Vec<Queued>,
@@ -104,9 +105,9 @@ pub(super) struct Renewer {
 
 impl Renewer {
     /// Queues a change of the entry's expiry, to be sent with the next batch of renewals on a store
-    /// with `merged_renewals`. The caller must hold the lease's `UpdatePermit`. It must also run on
-    /// the same runtime as the timer task, because this call may spawn the task that sends the
-    /// batch.
+    /// that handles one call at a time (`merged_renewals`). The caller must hold the lease's
+    /// `UpdatePermit`. The caller must also run on the same runtime as the timer task, because this
+    /// function may spawn the task that sends the batch.
     pub(super) fn queue_update(
         lease: &Arc<Lease>,
         update: Update,
@@ -205,7 +206,8 @@ impl Renewer {
     }
 
     /// Records that the queued requests are sent `now`, and drops those that are no longer needed.
-    /// Returns whether the call must use the application's runtime, and its timeout.
+    /// Returns whether the batch must also be sent from the application's runtime, because the
+    /// library's renewal thread seems to have no connection. Also returns the batch's timeout.
     fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
         let mut via_application = false;
         let mut longest = Duration::ZERO;

@@ -105,8 +105,8 @@ struct DeferredNotify<'a> {
     /// Set if the lease ended while the mutex was held: the lease, the time of its grant, and the
     /// reason why it ended. These are logged after the mutex is unlocked.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// Blocks the wait queue of a lost lease until it is dropped. This field is dropped last, so
-    /// that the holder is notified of the loss before the next waiter is woken.
+    /// If the lock was lost, this keeps the lock's waiters blocked until the field is dropped. It
+    /// is dropped last, so that the holder is notified of the loss before the next waiter is woken.
     head_position: Option<HeadPosition>,
 }
 

@@ -118,8 +118,8 @@ impl Lease {
 
     /// Changes the entry's expiry, and waits for the result until one operation timeout after
     /// `called`. The request itself gets a full operation timeout, even if the caller stops waiting
-    /// earlier. Cancelling a request that shortens the entry would leave its outcome unknown, and
-    /// the lease could then no longer be renewed.
+    /// earlier. If a request that shortens the entry were cancelled, the store could still apply it
+    /// at any time and undo a renewal, so renewals could no longer extend the deadline.
     ///
     /// The request is sent by a spawned task, which runs on the library's renewal thread if that
     /// thread renews the lease. A lease has only one request in flight at a time. So without the
@@ -135,9 +135,9 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // Send the update with a batch of renewals only if it runs on the same runtime as the timer
-        // task. Queuing the update may spawn the task that sends the batches, and that task must
-        // run on the timer task's runtime.
+        // Add this request to a batch of renewals only if the request's task will run on the same
+        // runtime as the timer task. Queuing the request may spawn the task that sends the batches,
+        // which must run on the timer task's runtime.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,

@@ -33,9 +33,9 @@ impl<T> Backlog<T> {
         false
     }
 
-    /// Moves the requests that wait in the list for `class` to the end of `items`. If `items` is
-    /// still empty, the calling task has nothing left to send, and the list is removed. Returns
-    /// whether the list still exists.
+    /// Moves the waiting requests whose rounded timeout is `class` to the end of `items`. If
+    /// `items` is still empty, the calling task has nothing left to send, and the waiting list for
+    /// that timeout is removed. Returns whether the list still exists.
     pub(crate) fn take_or_close(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         items.append(lists.entry(class).or_default());
@@ -45,7 +45,8 @@ impl<T> Backlog<T> {
         !items.is_empty()
     }
 
-    /// Removes the waiting list for `class`, and returns the requests that were in it.
+    /// Removes the waiting list for requests whose rounded timeout is `class`, and returns the
+    /// requests that were in it.
     pub(crate) fn close(&self, class: Duration) -> Vec<T> {
         lock(&self.0).remove(&class).unwrap_or_default()
     }

@@ -51,8 +51,8 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// The type of the requests that wait in the [`Backlog`] while a backend call is in flight.
     type Queued: Send;
 
-    /// The client of the item's store. The timer task registers a call with this client while it
-    /// handles the item, so that a shutdown waits for it.
+    /// The client of the item's store. While the timer task handles the item, it counts that work
+    /// as an operation in flight on this client, so that a shutdown waits for the work to finish.
     fn store(&self) -> &Arc<StoreClient>;
 
     /// Handles the items that are due. Called by the timer task.
@@ -73,8 +73,9 @@ pub(crate) struct Schedule<T: Scheduled> {
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Signals that a new item is due before the next planned wake-up. Both the timer task and the
-    /// `StandBy` task, which replaces it if a test pauses the clock, wait for this signal.
+    /// Signals that a new item is due before the sleeping timer task would wake up. The timer task
+    /// waits for this signal. So does the `StandBy` task, which replaces the timer task if a test
+    /// pauses tokio's clock.
     earlier: watch::Sender<()>,
 }
 
@@ -241,7 +242,7 @@ impl<T: Scheduled> Schedule<T> {
     }
 
     /// The requests that wait for a backend call in flight to finish. While a request waits here,
-    /// its item keeps its timer in the timer queue.
+    /// the lease that it belongs to stays in the timer queue.
     pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
@@ -283,8 +284,8 @@ impl<T: Scheduled> Schedule<T> {
         drop(removed);
     }
 
-    /// Starts the timer task if it is not running, or wakes it if `slot` is due before its next
-    /// planned wake-up.
+    /// Starts the timer task if it is not running. If the task is sleeping past the time at which
+    /// the timer `slot` is due, wakes the task.
     fn wake(
         self: &Arc<Self>,
         mut entries: MutexGuard<'_, Entries<T>>,
@@ -295,10 +296,10 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // After this insertion, the timer task will sleep for at most `IDLE_INTERVAL`. Apply
-            // the same limit to `next_check` now, because the `StandBy` task sleeps until
-            // `next_check`, and must not wake up later than the timer task that it may have to
-            // replace.
+            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`. Apply that
+            // limit to its planned wake-up time, `next_check`, right now. The `StandBy` task, which
+            // replaces the timer task if a test pauses tokio's clock, sleeps until `next_check`,
+            // and must not wake up later than the timer task.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);

@@ -29,9 +29,9 @@ struct RuntimeWatcher<T: Scheduled> {
     store: Option<Arc<StoreClient>>,
 }
 
-/// Delays the shutdown of a runtime until no call to the store is in flight. This protects an item
-/// that the timer task is handling at that moment. Such an item is not in the timer queue, so it is
-/// not notified of the shutdown.
+/// Delays the shutdown of a runtime until no call to the store is in flight. A lease that the timer
+/// task is handling at that moment is not in the timer queue, so it is not notified of the
+/// shutdown. The delay gives a release of that lease time to finish.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {
@@ -43,9 +43,9 @@ impl Job for AwaitCalls {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// Makes sure that the current items are notified when the application's runtime shuts down. If
-    /// it has already shut down, this call notifies them itself, so the caller must not hold the
-    /// mutex of any item.
+    /// Makes sure that the items in the timer queue are notified when the application's runtime
+    /// shuts down. If the runtime has already shut down, this call notifies the items directly, so
+    /// the caller must not hold the mutex of any item.
     pub(crate) fn watch_runtime_end(self: &Arc<Self>, store: &Arc<StoreClient>) {
         let mut entries = self.entries();
         let watcher = entries.task.as_ref().and_then(|task| task.watcher.as_ref());

@@ -36,9 +36,10 @@ impl<T: Scheduled> Schedule<T> {
             self.runtime().spawn(boxed(task.run()));
             return;
         };
-        // Spawn the timer task on the renewal thread right here. If the `StandBy` task spawned it,
-        // renewals might never start: `StandBy` runs on the application's runtime, which the
-        // application may block before `StandBy` is first polled.
+        // Spawn the timer task on the renewal thread directly, and not from the `StandBy` task that
+        // watches for a paused test clock. `StandBy` runs on the application's runtime. If the
+        // application blocked that runtime before `StandBy` was first polled, renewals would not
+        // start.
         let task = thread.runtime.spawn(boxed(task.run()));
         // The `StandBy` task takes over the timers if a test pauses tokio's clock. Only a
         // current-thread runtime can pause its clock, so other runtimes do not need that task.

@@ -82,7 +82,8 @@ impl InFlight {
 pub(crate) struct Call<C: AsRef<InFlight>>(C);
 
 impl<C: AsRef<InFlight>> Call<C> {
-    /// Counts a call that creates no entry. Such a call may also start during a shutdown.
+    /// Counts a call as in flight, even if a shutdown has begun. Use this only for a call that
+    /// creates no entry in the store.
     pub(crate) fn new(counter: C) -> Self {
         counter.as_ref().state.fetch_add(CALL, SeqCst);
         Self(counter)
@@ -95,9 +96,9 @@ impl<C: AsRef<InFlight>> Call<C> {
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
-    /// Counts a call as in flight, and then runs `remove`, which takes a lease out of its
-    /// *schedule* (the timer queue in which a shutdown finds the leases). Because of this order, a
-    /// concurrent shutdown either finds the lease or waits for the call.
+    /// Counts a call as in flight, and then runs `remove`, which takes a lease out of the timer
+    /// queue, where a shutdown looks for the leases to release. Because of this order, a concurrent
+    /// shutdown either finds the lease or waits for the call.
     ///
     /// The caller must keep the returned `Call` until it has released the entry, or has put a lease
     /// for the entry back into a timer queue where a shutdown can find it.
@@ -106,9 +107,10 @@ impl<C: AsRef<InFlight>> Call<C> {
         (call, remove())
     }
 
-    /// Runs `insert`, which puts a lease into a *schedule* (the timer queue in which a shutdown
-    /// finds the leases), and may first remove the lease from its old position. If a shutdown has
-    /// begun, it may have missed the lease, so this function then runs `release` to release it.
+    /// Runs `insert`, which puts a lease into the timer queue, where a shutdown looks for the
+    /// leases to release. `insert` may first remove the lease from its old position. If a shutdown
+    /// has begun, it may have missed the lease, so this function then runs `release` to release the
+    /// lease.
     pub(crate) fn reschedule<T>(&self, insert: impl FnOnce() -> T, release: impl FnOnce()) -> T {
         let output = insert();
         if self.0.as_ref().is_closed() {

@@ -1,10 +1,10 @@
 //! The invariant that lets a shutdown release every lock, while other threads are still acquiring
 //! and releasing locks.
 //!
-//! **Each entry that this process must release has a lease in a schedule, or a call in flight.** A
-//! *schedule* is the timer queue that renews leases, and a *call* is a guard that counts a running
-//! operation on the store. A shutdown releases the leases that it finds in the schedules, and then
-//! waits for the calls.
+//! **Each entry that this process must release has a lease in a timer queue, or a call in flight.**
+//! A timer queue (`Schedule`) triggers the renewals of its leases, and a *call* is a guard that
+//! counts a running operation on the store. A shutdown releases the leases that it finds in the
+//! timer queues, and then waits for the calls.
 //!
 //! The invariant holds only if a few steps happen in the right order. The following functions
 //! implement that order, so that their callers cannot get it wrong:
@@ -12,9 +12,9 @@
 //! | To | Use | Order |
 //! |---|---|---|
 //! | send an attempt | [`Call::begin`] | count the call and check for a shutdown, in one step |
-//! | take a lease out of its schedule | [`Call::unschedule`] | count the call; remove the lease |
-//! | put a lease into a schedule | [`Call::reschedule`] | insert the lease; check for a shutdown; release the lease if one has begun; end the call |
-//! | shut down | [`InFlight::close`], then [`InFlight::idle`] | reject new attempts; release the leases in the schedules; wait for the calls |
+//! | take a lease out of its timer queue | [`Call::unschedule`] | count the call; remove the lease |
+//! | put a lease into a timer queue | [`Call::reschedule`] | insert the lease; check for a shutdown; release the lease if one has begun; end the call |
+//! | shut down | [`InFlight::close`], then [`InFlight::idle`] | reject new attempts; release the leases in the timer queues; wait for the calls |
 //!
 //! An operation that starts background work keeps its `Call` guard until that work has a guard of
 //! its own. Moving a lease to another time within the same timer queue needs no guard: the lease is
