@@ -101,20 +101,22 @@ impl FredBackend {
     /// client's connection. To avoid this, put the database and the credentials into the client's
     /// `Config`.
     ///
-    /// - No request is sent twice, whatever the client's settings say.
+    /// - The application's client sends no lock request twice, regardless of its retry settings.
     /// - While the client is disconnected, requests go to another client of its pool, or fail. A
     ///   client that has exhausted its reconnect policy must be initialised again.
     /// - With Sentinel, requests fail unless the client is connected to the primary that the
     ///   sentinels report.
     ///
-    /// **Warning:** The client's connection is not replaced when it hangs. Without Sentinel, it can
-    /// also stay on a demoted primary, and grant locks there for as long as that server accepts
-    /// writes. When fred reconnects, it selects the database in the client's settings, which undoes
-    /// any `SELECT` by the application, so later lock requests go to that database.
+    /// **Warning:** If the backend uses the connection of the application's client, it cannot
+    /// replace that connection when it hangs. Without Sentinel, the connection can also stay on a
+    /// demoted primary, and grant locks there for as long as that server accepts writes. When fred
+    /// reconnects, it selects the database in the client's settings, which undoes any `SELECT` by
+    /// the application, so later lock requests go to that database.
     ///
-    /// **Warning:** A reply over the client's connection may take at most 1.9 s. Locks are lost if
-    /// the server is slower, or if you block the client with `BLPOP`, `XREAD BLOCK` or `WAIT`. A
-    /// client that subscribes over RESP2 can send nothing else, so requests fail permanently.
+    /// **Warning:** If the backend uses the connection of the application's client, a request times
+    /// out after 1.9 s. Locks are lost if the server is slower, or if you block the client with
+    /// `BLPOP`, `XREAD BLOCK` or `WAIT`. A client that subscribes over RESP2 can send nothing else,
+    /// so requests fail permanently.
     ///
     /// # Errors
     ///

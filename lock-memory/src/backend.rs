@@ -32,7 +32,8 @@ use crate::store::Store;
 /// protected resource outlives the process, use a backend whose tokens survive a restart.
 ///
 /// An expired entry is deleted when its key is used again, or when a later grant scans for expired
-/// entries. So memory is limited to about twice the largest number of locks that were held at the
+/// entries. A scan runs when the number of entries has doubled since the last scan. So the store
+/// keeps at most about twice as many entries as the largest number of locks that were held at the
 /// same time.
 ///
 /// Methods with a `key: &str` are for tests. They need the whole key, prefix included.

@@ -45,14 +45,14 @@ use crate::{table, url};
 /// closes after 10 to 20 idle seconds.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
-/// one that accepts writes. The session of a replaced connection stays stuck on the server while it
-/// waits for a synchronous standby or for a lock on the table, so allow for 15 sessions in total.
-/// While four sessions are stuck like this, a request that needs a new connection fails with a
-/// transient error.
+/// one that accepts writes. The server keeps the session of a replaced connection for as long as
+/// that session is stuck waiting for a synchronous standby or for a lock on the table. So allow for
+/// up to 15 sessions per backend, including the stuck ones. While four sessions are stuck like
+/// this, a request that needs a new connection fails with a transient error.
 ///
-/// Concurrent requests share a commit, so slow commits do not limit the number of held locks.
-/// `extend` and `renew_for` are batched with the renewals, and take up to four round trips. The
-/// default timeouts work at a round-trip time of 400 ms.
+/// Concurrent requests are batched into one commit, so slow commits do not limit how many locks the
+/// backend can keep renewed. `extend` and `renew_for` are batched with the renewals, and take up to
+/// four round trips. The default timeouts work at a round-trip time of 400 ms.
 ///
 /// # Which failures are retried
 ///
@@ -76,17 +76,18 @@ use crate::{table, url};
 /// release. The lock's row still determines who holds the lock, and the backend never releases your
 /// application's advisory locks.
 ///
-/// A backend parks attempts (lets them wait in the server for the release) for only one lock at a
-/// time. It does not park attempts behind a pooler, with sqlx or your own client, or without
-/// permission to call the advisory lock functions.
+/// A backend parks attempts (lets them wait in the server until the holder releases the lock) for
+/// only one lock at a time. It parks no attempts if it connects through a pooler, if it uses sqlx
+/// or your own client, or if its user may not call PostgreSQL's advisory lock functions.
 ///
-/// Clients that only observe a lock, such as `fencelock watch`, are notified of at most four
-/// releases per second while the lock has more than four waiters, or while an attempt waits in the
-/// server for its release.
+/// Clients that only observe a lock, such as `fencelock watch`, are not notified of every release
+/// of a contended lock. They get at most four notifications per second while the lock has more than
+/// four waiters, or while a waiter's statement is blocked in the server until the lock is released.
 ///
-/// The server logs an error each time a request has waited 50 ms for a row that another transaction
-/// has locked, or an attempt has waited that long in the server for a frozen holder to release the
-/// lock. The waiter keeps its place in the queue.
+/// A statement of the backend times out after it has been blocked in the server for 50 ms, and the
+/// server logs an error each time. This happens if another transaction has locked the row, or if an
+/// attempt waits in the server for a frozen holder to release the lock. The waiter keeps its place
+/// in the queue despite the error.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -113,15 +114,15 @@ impl PostgresBackend {
     pub const MIGRATION: &'static str = table::MIGRATION;
 
     /// The statement that checks a lock in a transaction, for a program that has only the key and
-    /// the fencing token. With a guard, use [`check_statement`](Self::check_statement). Its
-    /// parameters are the key as bytes and the token as a 64-bit integer. It uses the table that
-    /// `search_path` finds.
+    /// the fencing token. With a guard, use [`check_statement`](Self::check_statement). The
+    /// parameters of this statement are the key as bytes and the token as a 64-bit integer. It uses
+    /// the lock table that `search_path` finds.
     ///
     /// The statement raises an error (SQLSTATE 22P02) if the lock is not held with this token. If
     /// the check passes, the next holder waits until the transaction ends. At isolation levels
-    /// above `READ COMMITTED`, run it first in the transaction. After an earlier statement, it
-    /// reads that statement's database snapshot, so it can pass after a release, and in a rare race
-    /// even after the next grant.
+    /// above `READ COMMITTED`, run the check first in the transaction. If another statement runs
+    /// first, the check reads that statement's older database snapshot, so it can pass after a
+    /// release, and in a rare race even after the next grant.
     ///
     /// Behind a pooler without prepared statements, send the parameters with their types, `BYTEA`
     /// and `INT8`.
@@ -302,8 +303,8 @@ impl PostgresBackend {
     /// same. The name is used verbatim: it is case-sensitive, and needs no quotes.
     ///
     /// You must create the schema first. If no schema is set, and the table exists only in a schema
-    /// outside the `search_path`, the error names that schema. If several schemas have such a
-    /// table, a warning lists them.
+    /// outside the `search_path`, requests fail with an error that names that schema. If several
+    /// schemas have a lock table, a warning lists them.
     ///
     /// # Errors
     ///

@@ -43,9 +43,9 @@ use crate::url;
 ///
 /// If the URL has a host, and a variable such as `PGHOST` or `PGUSER` would select another server,
 /// user, database or schema, the backend ignores the variable, and a warning says what to add to
-/// the URL. If version 0.1.0 of this crate would not accept the URL, such a variable causes an
-/// error instead. Warnings go to standard error, unless the feature `tracing` is enabled and the
-/// program has installed a subscriber.
+/// the URL. The exception is a URL that version 0.1.0 of this crate would reject: with that URL,
+/// such a variable causes an error instead of a warning. Warnings go to standard error, unless the
+/// feature `tracing` is enabled and the program has installed a subscriber.
 ///
 /// # TLS
 ///
@@ -57,8 +57,8 @@ use crate::url;
 ///
 /// - `require` always checks the certificate. Without `sslrootcert`, it trusts the CAs of the
 ///   system or of `SSL_CERT_FILE`.
-/// - A certificate in `sslrootcert` is trusted as it is, whatever its dates, `CA:FALSE` or key
-///   usage. It may be self-signed.
+/// - A certificate in `sslrootcert` is trusted regardless of its validity period, its key usage or
+///   a `CA:FALSE` constraint. It may be self-signed.
 /// - Files in `~/.postgresql` are used only if a parameter or a variable names them.
 /// - Server keys on the curve P-521 are not supported.
 #[derive(Clone)]

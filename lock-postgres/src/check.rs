@@ -45,8 +45,8 @@ impl LockCheck {
     /// TCP, this also limits how long the server waits for the client to read a response. Default:
     /// the ttl of the lock. If the session already has a shorter limit, that limit is kept.
     ///
-    /// The server can apply this limit to a client that stops reading a response only if the server
-    /// supports `tcp_user_timeout`.
+    /// If a client stops reading in the middle of a response, the idle limit ends its session only
+    /// on a server that supports `tcp_user_timeout`.
     ///
     /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock
     /// indefinitely.
@@ -230,14 +230,15 @@ impl PostgresBackend {
         Ok(transaction)
     }
 
-    /// Returns the check that [`begin_checked`](Self::begin_checked) runs, for use with any other
-    /// client, such as diesel or sea-orm. The returned value has the SQL statement, and a method
-    /// that evaluates the statement's result. The statement has the same effects as in
-    /// `begin_checked`, including the idle limit.
+    /// Returns an SQL statement that checks, inside a transaction, that the lock is still held. Use
+    /// it with a client that [`begin_checked`](Self::begin_checked) does not support, such as
+    /// diesel or sea-orm. The returned value also has a method that evaluates the statement's
+    /// result. The statement has the same effects as in `begin_checked`, including the idle limit.
     ///
-    /// Run the statement **first in the transaction**. At isolation levels above `READ COMMITTED`,
-    /// an earlier statement fixes the transaction's database snapshot, so the check could miss a
-    /// release and pass. Set the isolation level with your client when you begin the transaction.
+    /// Run the statement that checks the lock **first in the transaction**. At isolation levels
+    /// above `READ COMMITTED`, an earlier statement fixes the transaction's database snapshot, so
+    /// the check could miss a release and pass. Set the isolation level with your client when you
+    /// begin the transaction.
     ///
     /// ```no_run
     /// # use lock_postgres::{PostgresBackend, lock_core::LockGuard, tokio_postgres::Client};

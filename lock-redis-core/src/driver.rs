@@ -12,7 +12,8 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
-/// A Redis client library, reduced to connections to single servers.
+/// An adapter for a Redis client library, such as redis-rs or fred. It only opens connections to
+/// individual servers, because this crate handles Sentinel and cluster itself.
 pub trait Client: Send + Sync + 'static {
     /// Library-specific connection settings that an [`Endpoint`] does not cover, such as
     /// certificates.

@@ -118,14 +118,15 @@ macro_rules! public_types {
         ///
         /// Without the fourth line of the ACL (the sorted-set commands from `+zadd` to `+zscore`),
         /// each release wakes all waiters, and an attempt on a lock that other clients hold as
-        /// readers or as a semaphore fails with `LockError::Conflict`. Redis 6.2 then logs a denied
-        /// command for each client.
+        /// readers or as a semaphore fails with `LockError::Conflict`. Without these commands,
+        /// Redis 6.2 also logs a denied command for each client.
         ///
-        /// The first attempt reports a missing permission, even one that only releases or waiters
-        /// need. If `+eval` or a permission for shared locks is missing, the error appears only at
-        /// the first request that needs it. For `+eval`, that can be after a server restart. Before
-        /// Redis 7, missing permissions for `+subscribe`, the channels, `+del` and `+pexpire` are
-        /// also reported only when they are needed.
+        /// The first attempt to acquire a lock reports most missing permissions, even those that
+        /// are needed only to release a lock or to wait for one. A missing `+eval` or permission
+        /// for shared locks is reported only by the first request that needs it. Because the server
+        /// caches scripts, `+eval` may first be needed after a restart. Before Redis 7, missing
+        /// permissions for `+subscribe`, the channels, `+del` and `+pexpire` are also reported only
+        /// when they are needed.
         #[derive(Clone)]
         #[must_use = "call connect"]
         pub struct $Builder($crate::Builder<$client>);
@@ -222,10 +223,12 @@ macro_rules! public_types {
             ///   ones.
             /// - If half of the sentinels or more do not respond, the first connection takes half
             ///   of the connect timeout, and switching to a new primary takes up to 7 s longer. A
-            ///   new client then follows the remaining sentinels, which may be outdated.
-            /// - If equally many sentinels report each of two servers, and both claim to be the
-            ///   primary, requests fail with a transient error. If one of the two does not respond,
-            ///   each new connection waits 5 s, so a lock with a ttl below 10 s can be lost.
+            ///   new client trusts the sentinels that do respond, although they may report an
+            ///   outdated primary.
+            /// - If equally many sentinels report each of two servers, and both servers claim to be
+            ///   the primary, requests fail with a transient error. If one of these servers does
+            ///   not respond, each new connection waits 5 s, so a lock with a ttl below 10 s can be
+            ///   lost.
             ///
             /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
             /// replicas stops granting and renewing locks. Its holders then lose their locks at
@@ -281,14 +284,16 @@ macro_rules! public_types {
             /// Sets how long a lock's fencing counter is kept after the lock is released or
             /// expires. Default: about 15 minutes. A counter uses about 150 bytes per key.
             ///
-            /// Tokens follow the server's clock, so they increase even without the counter. The
-            /// counter only matters when that clock goes backwards, for example after a failover.
-            /// Choose a longer lifetime if the clock skew between your servers exceeds it.
+            /// Fencing tokens are derived from the server's clock, so they increase even after the
+            /// lock's counter has expired. The counter only matters when that clock goes backwards,
+            /// for example after a failover. Choose a lifetime that exceeds the clock skew between
+            /// your servers.
             ///
-            /// A grant can reserve extra fencing tokens for later hand-offs. This puts the counter
-            /// ahead of the server's clock by up to 64 µs, or by more above 15,000 grants per
-            /// second. Tokens can go backwards if the server loses its data before its clock has
-            /// caught up with the counter.
+            /// A grant can reserve extra fencing tokens for later hand-offs. Tokens are the
+            /// server's time in microseconds, so this puts the lock's fencing counter ahead of the
+            /// server's clock: by up to 64 µs, or by more if the lock is granted over 15,000 times
+            /// per second. Tokens can go backwards if the server loses its data before its clock
+            /// has caught up with the counter.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
@@ -353,9 +358,10 @@ macro_rules! public_types {
             /// connection. With Sentinel this includes finding the primary, for which the sentinels
             /// get half of the time.
             ///
-            /// By default, opening may take 10 s, and the limit grows to up to 40 s after timeouts.
-            /// A request waits only one second and then fails, while opening continues for the next
-            /// request. A limit that you set here never grows.
+            /// By default, opening a connection may take 10 s, and this limit grows to up to 40 s
+            /// after timeouts. A request waits only one second for the connection and then fails,
+            /// but the client keeps connecting, so that a later request can use the connection. A
+            /// limit that you set here never grows.
             ///
             /// If a login hangs, the client also starts a second login concurrently, unless you
             /// have set this timeout.
@@ -435,12 +441,13 @@ macro_rules! public_types {
             /// undone and the attempt fails with a transient error. The wait is at most 0.95 s, or
             /// half of the response timeout if you set one.
             ///
-            /// This option costs a second round trip and a second connection. Grants that arrive
-            /// during a `WAIT` share the next `WAIT`, so they take up to two round trips to the
-            /// replicas.
+            /// Waiting for replicas costs a second round trip per grant, and a second connection.
+            /// Grants that are made while a `WAIT` is in progress wait for it to finish and then
+            /// share the next `WAIT`, so they take up to two round trips to the replicas.
             ///
-            /// **Warning:** This makes it less likely that a failover loses a lock, but not
-            /// impossible. Another replica may be promoted, and renewals do not wait for replicas.
+            /// **Warning:** Waiting for replicas makes it less likely that a failover loses a lock,
+            /// but not impossible. A replica that has not received the grant may be promoted, and
+            /// renewals do not wait for replicas.
             pub const fn with_replicas(mut self, least: u16) -> Self {
                 self.0.min_replicas = least;
                 self
@@ -461,9 +468,10 @@ macro_rules! public_types {
             /// error if it supports neither. `DELEX` is tested only with a proxy that translates it
             /// for a Valkey server.
             ///
-            /// The first attempt also subscribes once, over another connection, so that it can
-            /// report a missing permission. If subscribing takes longer than a tenth of the ttl or
-            /// one second, whichever is shorter, a later attempt reports the missing permission.
+            /// With native commands, the first attempt also tests whether the user may subscribe to
+            /// wake-ups, by subscribing once over another connection. The attempt waits for this
+            /// test for a tenth of the ttl, and at most one second. If the test takes longer and
+            /// finds a missing permission, a later attempt reports it.
             ///
             /// Locks that use native commands have no fencing tokens, and always keep the ttl with
             /// which they were acquired. `extend`, `renew_for` and

@@ -141,8 +141,9 @@ fn without_bom(text: &[u8]) -> &[u8] {
 /// Installs the preferred crypto provider as the default of rustls, unless the program has
 /// installed one. This is for client libraries that accept no TLS settings and use that default.
 ///
-/// If only one of ring and aws-lc-rs is enabled, rustls would install that provider itself. If both
-/// are enabled, rustls would panic. Any dependency of the program can enable the second provider.
+/// Without this call, rustls installs a default provider itself only if exactly one of its features
+/// `ring` and `aws-lc-rs` is enabled, and panics if both are. Any dependency of the program can
+/// enable the second feature.
 ///
 /// # Errors
 ///

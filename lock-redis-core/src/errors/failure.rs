@@ -140,7 +140,7 @@ impl Failure {
         (self.kind == FailureKind::ServerError).then_some(&*self.text)
     }
 
-    /// Whether the server responded.
+    /// Whether this failure is an error reply from the server.
     #[must_use]
     pub fn is_answer(&self) -> bool {
         self.kind == FailureKind::ServerError
@@ -165,7 +165,8 @@ impl Failure {
         self.has_code("ASK") || self.has_code("MOVED")
     }
 
-    /// Whether the server is not a working primary, so the next request needs a new connection.
+    /// Whether the server's error reply shows that it is not a working primary. If so, the next
+    /// request needs a new connection.
     #[must_use]
     pub fn is_demoted(&self) -> bool {
         self.server_error().is_some_and(server_error::is_demoted)
