@@ -62,9 +62,10 @@ impl EtcdBackendBuilder {
     /// returned values replace the credentials in the URL. If `ask` returns an empty user name, the
     /// user in the URL is used.
     ///
-    /// The callback may take up to 30 seconds. Its error becomes part of a [`Transient`] error, so
-    /// it must not contain a secret. If etcd rejects the login, that error is transient too,
-    /// because the next call of the callback may return valid credentials.
+    /// The callback `ask` may take up to 30 seconds. An error that it returns becomes part of a
+    /// [`Transient`] error, and must not contain a secret. If etcd rejects the returned
+    /// credentials, the login fails with a transient error too, because the next call of `ask` may
+    /// return valid credentials.
     ///
     /// [`Transient`]: lock_core::BackendErrorKind::Transient
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self

@@ -41,9 +41,10 @@ use crate::turns::Turns;
 /// If a lock's key is a valid Kubernetes name, such as `shop-operator`, its Lease has the same
 /// name. `docs/formats.md` in the repository describes how the Leases of other keys are named.
 ///
-/// If no Lease can be created, `fencelock check` fails. These features fail too, because they
-/// create helper Leases in addition to the lock's own Lease: `once_per`, listing the candidates of
-/// an election, and the request of an overtaken waiter that other clients let it go first.
+/// If the client cannot create Leases, `fencelock check` fails. Three features fail too, because
+/// they create helper Leases in addition to the lock's own Lease: `once_per`, listing the
+/// candidates of an election, and starvation protection (a waiter that was overtaken asks other
+/// clients to let it acquire the lock next).
 ///
 /// The client reads the server's clock by creating a Lease as a dry run. So if its Role lacks the
 /// verb `create`, it cannot read that clock, and logs one warning. This has three effects:
@@ -89,15 +90,17 @@ impl KubernetesBackend {
     /// Creates a backend on a client that the application provides, such as a `kube::Client` of any
     /// version. It sends nothing yet.
     ///
-    /// `send` gets a clone of `client`, and a request with a path but without a server. It adds the
-    /// server and the credentials, and returns the response with its body unread. The backend
-    /// never reconnects or reconfigures the client.
+    /// The backend calls the function `send` for each HTTP request, and passes a clone of `client`
+    /// and the request, whose URI has only a path and a query. `send` must add the server's address
+    /// and the credentials, send the request, and return the response with its body unread. The
+    /// backend never reconnects or reconfigures the client.
     ///
-    /// **Warning:** the provided client may retry requests internally, so a release that is
-    /// reported as rejected may have been applied by an earlier try. If other clients have written
-    /// the Lease four times since, the backend cannot tell that case from a lock that was lost
-    /// before the release. So for such a loss, `run` only logs a warning, and does not return
-    /// `Lost`. A backend that was created from a URL does report the loss.
+    /// **Warning:** with a provided client, the loss of a lock can go unreported. The client may
+    /// retry requests internally, so a rejected release has two possible causes: the lock was
+    /// already lost, or an earlier try of the release succeeded. The IDs of the last four writes,
+    /// kept in the Lease, normally show which happened. If other clients have written the
+    /// Lease four times since, the backend cannot tell, so `run` only logs a warning and does not
+    /// return `Lost`. A backend that was created from a URL does report the loss.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;
@@ -161,10 +164,11 @@ impl KubernetesBackend {
     ///
     /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use this option for scheduled jobs. A new process cannot tell how old an
-    /// entry is. So it must wait for the whole duration of a `keep_for`, even if that time has
-    /// already passed. It also mistakes the expired entries of a job's earlier runs for current
-    /// ones, so `once_per` fails with `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use `without_stamps` for scheduled jobs. Without the server's
+    /// timestamps, a new process cannot tell how old an entry is. So if a lock was kept with
+    /// `keep_for`, the process must wait for that whole duration, even if it has already passed.
+    /// The process also mistakes the expired entries of a job's earlier runs for current ones, so
+    /// `once_per` fails with `LockError::Invalid` after six of the job's periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

@@ -11,22 +11,25 @@ impl MysqlBackend {
     /// own transaction, with any MySQL client library. For `lock`, pass `guard.loss()`, or
     /// `term.loss()` for the leader of an election.
     ///
-    /// Pass the result of the query to the statement's `verdict` method. If that returns `Ok`, no
-    /// other holder gets the lock before the transaction ends. If the checked lock is a read lock,
-    /// no writer gets the lock until then. The transaction must run on the server that stores the
-    /// locks.
+    /// This method returns a `CheckStatement`. Run the SQL from its `sql` method in your
+    /// transaction, and pass the text that the SQL returns to its `verdict` method. If `verdict`
+    /// returns `Ok`, no other holder gets the lock before the transaction ends. If the checked lock
+    /// is a read lock, no writer gets the lock until then. The transaction must run on the server
+    /// that stores the locks.
     ///
-    /// Run the statement **just before `COMMIT`**. It takes a row lock on the lock's entry, so
-    /// renewals fail until the transaction ends, and the holder could lose the lock during a long
-    /// transaction. A release during that time returns an error after 1 s, and finishes in the
-    /// background after the transaction. For a semaphore, `verdict` returns
-    /// [`LockError::Unsupported`].
+    /// Run the SQL that checks the lock **just before `COMMIT`**. The check takes a row lock on the
+    /// lock's entry, so renewals fail until the transaction ends, and the holder could lose the
+    /// lock during a long transaction. A release between the check and the end of the transaction
+    /// returns an error after 1 s, and finishes in the background after the transaction. A
+    /// semaphore cannot be checked: `CheckStatement::verdict` returns [`LockError::Unsupported`]
+    /// for it.
     ///
-    /// With MariaDB's `innodb_snapshot_isolation`, use `READ COMMITTED`. Otherwise a renewal after
-    /// the transaction's first read makes the check fail with error 1020.
+    /// If MariaDB's `innodb_snapshot_isolation` is on, use the isolation level `READ COMMITTED` for
+    /// the transaction that checks the lock. Otherwise the check fails with error 1020 if the lock
+    /// was renewed after the transaction's first read.
     ///
-    /// **Warning:** if a holder freezes between the check and `COMMIT`, no client can get the lock
-    /// until the database session of that holder ends. The
+    /// **Warning:** if a holder freezes after it has checked its lock in a transaction and before
+    /// `COMMIT`, no client can get the lock until the database session of that holder ends. The
     /// [guide](crate::guide#check-a-lock-in-your-transaction) shows how to set an idle timeout for
     /// such sessions.
     ///

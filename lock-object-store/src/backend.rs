@@ -73,12 +73,15 @@ impl ObjectStoreBackend {
     /// provides. It first checks that the server honours write preconditions, with five writes to
     /// test objects that belong to no lock. The backend never reconnects or reconfigures the store.
     ///
-    /// **Warning:** the provided `ObjectStore` may retry requests internally, so a release that is
-    /// reported as rejected may have been applied by an earlier try. If other clients have written
-    /// the lock's object four times since, the backend cannot tell that case from a lock that was
-    /// lost before the release. So for such a loss, `run` only logs a warning, and does not return
-    /// `Lost`. A backend that was created from a URL does report the loss, unless it had to retry
-    /// the release.
+    /// **Warning:** with a provided `ObjectStore`, the loss of a lock can go unreported. The
+    /// `ObjectStore` may retry requests internally, so a rejected release has two possible causes:
+    /// the lock was already lost, or an earlier try of the release succeeded. The IDs of the last
+    /// four writes, kept in the lock's object, normally show which happened. If other clients
+    /// have written the object four times since, the backend cannot tell, so `run` only logs a
+    /// warning and does not return `Lost`.
+    ///
+    /// A backend that was created from a URL reports the loss of a lock, unless the backend itself
+    /// had to retry the release.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;
@@ -146,10 +149,11 @@ impl ObjectStoreBackend {
     ///
     /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use this option for scheduled jobs. A new process cannot tell how old an
-    /// entry is. So it must wait for the whole duration of a `keep_for`, even if that time has
-    /// already passed. It also mistakes the expired entries of a job's earlier runs for current
-    /// ones, so `once_per` fails with `LockError::Invalid` after six periods.
+    /// **Warning:** Do not use `without_stamps` for scheduled jobs. Without the server's
+    /// timestamps, a new process cannot tell how old an entry is. So if a lock was kept with
+    /// `keep_for`, the process must wait for that whole duration, even if it has already passed.
+    /// The process also mistakes the expired entries of a job's earlier runs for current ones, so
+    /// `once_per` fails with `LockError::Invalid` after six of the job's periods.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

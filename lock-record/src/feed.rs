@@ -17,7 +17,8 @@ use crate::kit::REQUEST_LIMIT;
 /// With more keys than this, the stream is not filtered.
 const MAX_FILTER: usize = 1000;
 
-/// A store's stream of changes, for [`FeedWakeups`].
+/// A source of streams that report the key of each record that is written in a store.
+/// [`FeedWakeups`] reads these streams to wake waiters.
 pub trait ChangeFeed: Debug + Send + Sync + 'static {
     /// An open stream. Dropping it closes the stream.
     type Stream: Send;
@@ -50,8 +51,9 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 /// The [`Wakeups`] of a store with a [`ChangeFeed`]. One task keeps a stream open while there are
 /// subscribers, and for [`REQUEST_LIMIT`] after the last subscription began.
 ///
-/// When the stream fails, the task opens the next one after a [`Backoff`]. It wakes all subscribers
-/// after each failure and when the next stream is open, because they may have missed a write.
+/// When the stream of changes fails, the background task that reads it opens a new stream after a
+/// [`Backoff`] delay. The task wakes all subscribers after each failure, and again when the new
+/// stream is open, because they may have missed a write.
 ///
 /// If the feed [filters](ChangeFeed::FILTERS), the background task reopens its stream with a filter
 /// for the keys that have subscribers, at most once per [`REQUEST_LIMIT`]. A subscription to a key

@@ -106,7 +106,7 @@ impl<S: RecordStore> RecordBackend<S> {
     ///
     /// # Errors
     ///
-    /// The error of the store.
+    /// Returns the store's error if the request that reads its clock fails.
     ///
     /// # Cancel safety
     ///

@@ -16,11 +16,11 @@ pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 /// Runs `request` with the store client that `pool` currently holds. The request runs on `runtime`,
 /// so that it continues while the caller's runtime is blocked.
 ///
-/// If requests get no response or fail with an unknown outcome, the store's client is discarded
-/// together with all its connections, and a new client is created. If the old client were kept,
-/// each of its unresponsive connections would make another operation time out. The client is also
-/// replaced after an error with the cause [`Permission`], because the user that it logged in as may
-/// have been deleted.
+/// If requests get no response, or fail with an error of any kind but `Permanent`, the store's
+/// client is discarded together with all its connections, and a new client is created. If the old
+/// client were kept, each of its unresponsive connections would make another operation time out.
+/// The client is also replaced after an error with the cause [`Permission`], because the user that
+/// it logged in as may have been deleted.
 ///
 /// # Errors
 ///

@@ -105,9 +105,9 @@ impl<N: Default> LockState<N> {
     /// Applies an attempt to acquire the lock, or a hand-over of the lock, to this state.
     ///
     /// If the store has a queue of waiters, `new_place` must return a `Place` (a position in that
-    /// queue) that sorts after all places that it returned earlier. A waiter's first busy
-    /// attempt only returns that place. The waiter then subscribes to wake-ups, and enters the
-    /// queue with its next attempt.
+    /// queue) that sorts after all places that it returned earlier. When a waiter first finds the
+    /// lock busy, the response contains a new place, but the waiter is not added to the queue yet.
+    /// The waiter then subscribes to wake-ups, and enters the queue with its next attempt.
     ///
     /// # Errors
     ///
@@ -173,7 +173,8 @@ impl<N: Default> LockState<N> {
         self.released(Ownership::Held)
     }
 
-    /// Removes all entries, and reserves a greater fencing token.
+    /// Applies a forced release: removes all entries, and reserves a fencing token that is greater
+    /// than the tokens of the removed holders.
     ///
     /// # Errors
     ///

@@ -28,8 +28,8 @@ impl<N: Default> LockState<N> {
         LockDetails::new(self.entries.iter().map(holder).collect(), Some(waiters))
     }
 
-    /// Removes the entries that match `condition`. If that removes the last entry, also reserves a
-    /// greater fencing token.
+    /// Applies a forced release to the entries that match `condition`. If no entry remains, also
+    /// reserves a fencing token that is greater than the tokens of the removed holders.
     ///
     /// # Errors
     ///

@@ -103,7 +103,7 @@ pub fn stranger(label: &str) -> Owner {
 }
 
 impl<N> LockState<N> {
-    /// The state of a lock, without the entries and waiters that have expired.
+    /// Creates the state of a lock, and discards the entries and waiters that have expired.
     #[must_use]
     pub fn new(
         tokens: Option<FencingRange>,
