@@ -117,7 +117,8 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1146 => (
             Permanent,
             "the table of the locks does not exist",
-            "run `fencelock init`, or call `create_table` or `Store::set_up` on each replica",
+            "run `fencelock init`, or call `create_table` or `Store::set_up` when each instance of \
+             your application starts",
         ),
         1054 | 1176 | 1264 | 1364 | 1406 => (
             Permanent,
