@@ -188,6 +188,7 @@ lowest_dependencies() {
     in_a_copy lowest
     sed -i -E "s/^($names) = (.*version = )?\"/&=/" Cargo.toml
     rm Cargo.lock
+    cargo generate-lockfile
     test_clients
 }
 
