@@ -128,7 +128,9 @@ two_crypto_providers() { scripts/test --mongodb --only=tools --test full mongodb
 # Conformance cases in a process each, as cargo-nextest runs them.
 processes() {
     cargo nextest --version 2>/dev/null || skip 'cargo-nextest is not installed'
-    cargo nextest run --locked --status-level fail --test-threads 8 --package conformance memory::
+    # The packages and features of the first tests, so that nothing is built again.
+    cargo nextest run --locked --status-level fail --test-threads 8 --package={lock-core,conformance} --all-features \
+        --test it memory::
 }
 
 # The simulations in virtual time, at full size and optimized.
