@@ -21,8 +21,8 @@ pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
     pub(super) waiters_ahead: usize,
-    /// Whether the waiter that was chosen as the next head is marked as skipped, because it was not
-    /// polled in time on an earlier occasion.
+    /// Whether the waiter that was chosen as the next head has failed to respond in time before,
+    /// because its future was not polled. If so, another waiter may replace it immediately.
     pub(super) offered_to_skipped: bool,
 }
 

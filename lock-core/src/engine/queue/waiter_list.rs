@@ -58,7 +58,7 @@ impl Waiters {
     }
 
     /// Updates the number of consecutive grants, which determines how many readers or semaphore
-    /// tasks may send attempts concurrently. A failed attempt resets the number to zero.
+    /// tasks may send attempts concurrently. A busy or failed attempt resets the number to zero.
     pub(super) fn record_attempt(&mut self, is_granted: bool) {
         if let Some(list) = &mut self.0 {
             let grants = list.grants_in_a_row.saturating_add(1);

@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use crate::runtime::mutex::lock;
 
-/// The requests that wait for a backend call to finish. Requests are grouped by their rounded
-/// timeout, called their class, and each class with a call in flight has one list.
+/// The requests that are not sent yet, because an earlier backend call is still in flight. They are
+/// grouped by their rounded timeout, and wait only for the call of their own group.
 pub(crate) struct Backlog<T>(Mutex<BTreeMap<Duration, Vec<T>>>);
 
 impl<T> Backlog<T> {
