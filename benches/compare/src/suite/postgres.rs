@@ -30,7 +30,7 @@ pub(super) const ENTRIES: &[Entry] = &[
             let repetitions = arguments.repetitions(40);
             on_postgres(pairs, "one task, one key", repetitions)
         },
-        goals: &[Goal::of(ON_POSTGRES, TIME, AtMost(1.3)).over(RAW_POSTGRES)],
+        goals: &[Goal::of(ON_POSTGRES, TIME, AtMost(1.15)).over(RAW_POSTGRES)],
     },
     Entry {
         name: "postgres-new",

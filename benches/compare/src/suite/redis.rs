@@ -83,6 +83,7 @@ pub(super) const ENTRIES: &[Entry] = &[
         },
         goals: &[
             Goal::of(OURS, PAIRS, AtLeast(1.1)).over(RSLOCK),
+            Goal::of(OURS, PAIRS, AtLeast(1.1)).over("distkit"),
             Goal::of(OURS, CPU, AtMost(1.5)).over(RAW),
             Goal::of(OURS_ON_FRED, PAIRS, AtLeast(0.9)).over(RAW_FRED),
             Goal::of(OURS_ON_FRED, CPU, AtMost(1.5)).over(RAW_FRED),
