@@ -1,23 +1,26 @@
 //! The command line.
 
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
 use lexopt::prelude::*;
+
+use crate::suite;
 
 pub(crate) const USAGE: &str = "\
 fencelock-compare [--quick] [--headline] [--workload NAME]... [--contestant P]... [--repetitions N]
                   [--work-millis N] [--source FOLDER] [--plots FOLDER]
 
-  --quick          a short run, to see whether everything works; its figures mean nothing
+  --quick          two short turns, to see whether everything works; the figures mean nothing
   --headline       run only the workloads of docs/benchmarks.md, and print its table last
   --workload NAME  run only workloads that begin with NAME, such as redis, postgres-work, quorum,
                    flow, etcd, mysql, mongodb, files, memory or build; src/suite has them all
-  --contestant P   run only contestants that contain P; the first of them is the baseline
+  --contestant P   run only contestants that contain P; the first in the table is the baseline
   --repetitions N  the number of turns of each contestant
   --work-millis N  how long a turn with work under one lock is measured, after an equally long
                    warm-up; default: 4000
   --source FOLDER  the clone of fencelock that build-redis compiles; default: this one
-  --plots FOLDER   write the plots of docs/benchmarks.md to this folder";
+  --plots FOLDER   write the plots of the workloads that have run to this folder";
 
 pub(crate) struct Arguments {
     pub(crate) quick: bool,
@@ -50,15 +53,27 @@ impl Arguments {
                 Long("headline") => arguments.headline = true,
                 Long("workload") => arguments.workloads.push(parser.value()?.string()?),
                 Long("contestant") => arguments.contestants.push(parser.value()?.string()?),
-                Long("repetitions") => arguments.repetitions = Some(parser.value()?.parse()?),
-                Long("work-millis") => arguments.work_millis = parser.value()?.parse()?,
+                Long("repetitions") => arguments.repetitions = Some(positive(&mut parser)?),
+                Long("work-millis") => arguments.work_millis = positive(&mut parser)?,
                 Long("source") => arguments.source = Some(parser.value()?.into()),
                 Long("plots") => arguments.plots = Some(parser.value()?.into()),
                 Long("help") | Short('h') => return Ok(None),
                 other => return Err(other.unexpected()),
             }
         }
+        arguments.check_workloads()?;
         Ok(Some(arguments))
+    }
+
+    fn check_workloads(&self) -> Result<(), String> {
+        for wanted in &self.workloads {
+            if !suite::entries().any(|entry| entry.name.starts_with(wanted.as_str())) {
+                return Err(format!(
+                    "no workload begins with {wanted:?}; etcd, mongodb and mysql need their feature"
+                ));
+            }
+        }
+        Ok(())
     }
 
     pub(crate) fn wants(&self, name: &str) -> bool {
@@ -83,4 +98,9 @@ impl Arguments {
             usual
         }
     }
+}
+
+fn positive(parser: &mut lexopt::Parser) -> Result<usize, lexopt::Error> {
+    let number: NonZeroUsize = parser.value()?.parse()?;
+    Ok(number.get())
 }

@@ -41,7 +41,7 @@ use std::time::Instant;
 use std::{env, fs, thread};
 
 use arguments::{Arguments, USAGE};
-use rotation::{Environment, runtime};
+use rotation::{Environment, Outcome, runtime};
 use server::RedisServer;
 use workloads::build;
 
@@ -92,6 +92,9 @@ fn main() -> ExitCode {
         }
         outcomes.insert(entry.name, outcome);
     }
+    let names: Vec<_> = outcomes.values().flat_map(Outcome::names).collect();
+    let has_run = |part: &str| names.iter().any(|name| name.contains(part));
+    let unknown = arguments.contestants.iter().find(|part| !has_run(part));
     if let Some(folder) = &arguments.plots {
         headline::write_plots(&outcomes, folder);
     }
@@ -106,6 +109,10 @@ fn main() -> ExitCode {
         took: start.elapsed(),
     };
     println!("{}\n{sections}", report::targets(&conditions, &reached));
+    if let Some(part) = unknown {
+        eprintln!("no contestant of these workloads contains {part:?}");
+        return ExitCode::from(2);
+    }
     ExitCode::SUCCESS
 }
 
