@@ -50,7 +50,8 @@ const HEADLINES: &[Headline] = &[
         workloads: AT_WORK,
     },
     Headline {
-        plot: Some("one-task"),
+        // The stores differ too much for one scale.
+        plot: None,
         title: "Uncontended latency of acquire and release",
         figure: TIME,
         unit: "microseconds",
@@ -267,7 +268,11 @@ pub(crate) fn write_plots(outcomes: &Outcomes, folder: &Path) {
             continue;
         };
         let panels = headline.rows(outcomes).map(|row| (row.heading, row.bars));
-        let svg = plot::bars(headline.title, &headline.axis(), &Vec::from_iter(panels));
+        let panels = Vec::from_iter(panels);
+        if panels.is_empty() {
+            continue;
+        }
+        let svg = plot::bars(headline.title, &headline.axis(), &panels);
         fs::write(folder.join(format!("{file}.svg")), svg).expect("a plot is written");
     }
 }
