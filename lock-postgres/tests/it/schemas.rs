@@ -33,7 +33,8 @@ async fn a_table_in_another_schema_is_named_and_no_second_one_is_created() {
         let error = error.unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Permanent);
         assert_says(&error, r#"schema "web""#);
-        assert!(!error.to_string().contains("create"), "{error}");
+        assert_says(&error, "Do not create a second table");
+        assert_eq!(error.to_string().matches("create").count(), 1, "{error}");
     }
     assert_eq!(server.sql(TABLES), "1");
 
