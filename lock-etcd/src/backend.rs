@@ -69,7 +69,7 @@ use crate::locks::{Store, longest};
 ///   one more second per 1,000 locks.
 /// - If the database is full, holders lose their locks when etcd elects a new leader. Before etcd
 ///   3.4.20 and 3.5.7 they lose them even without an election. In neither case does a lock get two
-///   holders at once.
+///   holders at the same time.
 /// - If another program keeps data below `<folder><lock>/`, attempts fail with
 ///   `LockError::Conflict`, and the data is not changed.
 /// - Fencing tokens come from the cluster's revision, which a restore from a backup rolls back. So
