@@ -1,0 +1,304 @@
+//! The backend of a client crate, and the functions that create it.
+
+/// The part of `public_types` that defines the backend.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! public_backend {
+    ($client:ty, $crate_name:literal, $Backend:ident, $Builder:ident) => {
+        /// A lock backend for Redis or Valkey: a single server, a primary behind Sentinel, or a
+        /// cluster.
+        ///
+        /// Clones share their connections. Each tokio runtime gets connections of its own, so a
+        /// backend can be kept in a `static` and used by several runtimes.
+        ///
+        /// ```
+        #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+        #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+        /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+        #[doc = concat!("let backend = ", stringify!($Backend), "::connect(url).await?;")]
+        /// let locks = Locks::new(backend);
+        /// let guard = locks.lock("report").acquire().await?;
+        /// guard.release().await?;
+        /// # Ok(()) }
+        /// ```
+        ///
+        /// # Connections
+        ///
+        /// A backend has one connection for each runtime that uses it, and one for its renewals. In
+        /// a cluster it connects to each node separately, so an unresponsive node delays only its
+        /// own locks. The default timeouts work at a round-trip time of 400 ms, even with Sentinel,
+        /// a cluster or TLS.
+        ///
+        /// The backend replaces a broken or unresponsive connection. It tries the addresses of a
+        /// host name in order, and uses the last known addresses if a DNS lookup fails or is slow.
+        /// Without Sentinel, only a `READONLY` error tells the client that its server has become a
+        /// replica.
+        ///
+        /// Concurrent attempts and releases are batched into one script call, which increases
+        /// throughput. Batching requires RESP3, a connection that the backend opened itself, and no
+        /// proxy that shards the keys over several servers. In a cluster, the keys need a common
+        /// hash tag.
+        ///
+        /// # Which failures are retried
+        ///
+        /// | Failure | Error kind | `acquire` |
+        /// |---|---|---|
+        /// | no connection, a server that is full, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
+        /// | no reply in time, or a connection that breaks | `Unknown`: possibly applied | retries, and releases a grant that may exist |
+        /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is not a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+        /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
+        ///
+        /// A failed renewal is retried until the lock's deadline, except after a `Conflict`. An
+        /// attempt that reaches the server long after its connection broke can leave the lock
+        /// blocked, with no holder, for one ttl.
+        ///
+        /// # Waiters
+        ///
+        /// Waiters enter a queue on the server, and a release wakes the first of them through
+        /// pub/sub. The next exclusive waiter *parks* its attempt in the queue for up to 50 ms: a
+        /// release during that time grants it the lock immediately. If that waiter freezes or is
+        /// disconnected meanwhile, it can block the lock for its ttl, like a holder.
+        ///
+        /// While a lock has a queue, listeners outside the queue, such as `fencelock watch`, are
+        /// notified of at most ten releases per second, or one per second if the queue is long.
+        ///
+        /// # The age of a holder
+        ///
+        /// `fencelock status --all` reads the age of a holder from the lock's fencing counter. The
+        /// age is therefore unknown if you use a different prefix than the holder.
+        ///
+        /// If a holder did not set the counter, the reported age is too high, and `--if-token`
+        /// cannot tell such holders apart. This applies when you inspect a single server of a
+        /// quorum, and to another library whose lock value is a version 4 UUID in 32 hex digits.
+        #[derive(Clone)]
+        pub struct $Backend($crate::Backend<$client>);
+
+        impl $Backend {
+            /// Connects to the servers in `url`.
+            ///
+            /// | Servers | URL |
+            /// |---|---|
+            /// | one server, or an address that follows a failover | `redis://[user:password@]host[:port][/database]` |
+            /// | a Unix socket | `redis+unix:///path[?db=..&user=..&password=..]` |
+            /// | a primary behind Sentinel | `redis-sentinel://[user:password@]host[:port],host[:port],..[/database]?sentinelServiceName=NAME` |
+            /// | a cluster, given some of its nodes | `redis-cluster://[user:password@]host[:port],host[:port],..` |
+            ///
+            /// `rediss` instead of `redis` enables TLS, and requires the feature `tls`. Only the
+            /// scheme enables TLS: a `redis://` URL with `?ssl=true`, `?tls=true` or a certificate
+            /// setting is an error. To use your own CA, call `with_certificates`.
+            ///
+            /// The schemes `valkey`, `valkeys` and `unix` also work, as do the URLs of fred,
+            /// Celery, Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use
+            /// RESP3 if the server supports it. `?protocol=resp2` selects RESP2.
+            ///
+            /// The user and password are for the servers that store the locks. A user without a
+            /// password logs in with an empty one. If the sentinels require a password, add
+            /// `&sentinelUsername=..&sentinelPassword=..`.
+            ///
+            /// Write a password without a user as `:password@`. In a user or a password, write
+            /// `%2F` for `/`, `%3F` for `?`, `%23` for `#`, `%40` for `@` and `%25` for `%`.
+            ///
+            /// # Errors
+            ///
+            /// [`Invalid`] if the URL is invalid, [`Transient`] if no connection is established
+            /// within 10 s, and [`Permanent`] if the server rejects the credentials. The message
+            /// never contains the URL.
+            ///
+            /// The first attempt to acquire a lock returns a [`Permanent`] error if a permission is
+            /// missing, or if the server is a sentinel, or a cluster node that does not serve the
+            /// key.
+            ///
+            /// [`Invalid`]: lock_core::BackendErrorKind::Invalid
+            /// [`Transient`]: lock_core::BackendErrorKind::Transient
+            /// [`Permanent`]: lock_core::BackendErrorKind::Permanent
+            ///
+            /// # Cancel safety
+            ///
+            /// Dropping the future leaves nothing behind.
+            ///
+            /// ```
+            #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+            #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+            /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+            #[doc = concat!("let backend = ", stringify!($Backend), "::connect(url).await?;")]
+            /// let locks = Locks::new(backend);
+            /// let guard = locks.lock("report").acquire().await?;
+            /// # Ok(()) }
+            /// ```
+            pub async fn connect(
+                url: impl AsRef<str>,
+            ) -> Result<Self, ::lock_core::backend::BackendError> {
+                Self::builder(url).connect().await
+            }
+
+            /// Returns a builder, to change settings before you [`connect`](Self::connect).
+            ///
+            /// ```
+            #[doc = concat!("# use ", $crate_name, "::lock_core::Locks;")]
+            #[doc = concat!("# use ", $crate_name, "::", stringify!($Backend), ";")]
+            /// # async fn doc(url: &str) -> Result<(), Box<dyn std::error::Error>> {
+            #[doc = concat!("let backend = ", stringify!($Backend), "::builder(url)")]
+            ///     .with_replicas(1)
+            ///     .connect()
+            ///     .await?;
+            /// let locks = Locks::new(backend);
+            /// # Ok(()) }
+            /// ```
+            pub fn builder(url: impl AsRef<str>) -> $Builder {
+                let url = url.as_ref().to_owned();
+                $Builder($crate::Builder::new($crate::Servers::Server(url)))
+            }
+
+            /// Returns a builder for the primary of a Sentinel deployment. `sentinels` are the URLs
+            /// of the sentinels, and `primary` is the name under which they monitor the primary.
+            /// After a failover, the backend connects to the new primary.
+            ///
+            /// If the primary needs credentials, a database or TLS, write `primary` as a URL with
+            /// the name in place of the host: `redis://user:password@NAME/1`. The credentials of
+            /// the sentinels belong in their own URLs.
+            ///
+            /// The client polls each sentinel four times per second, and uses the server that most
+            /// of the responding sentinels report. It leaves an old primary within a second after
+            /// most sentinels report the new one.
+            ///
+            /// - If no sentinel responds, the client keeps its connections, but cannot open new
+            ///   ones.
+            /// - If half of the sentinels or more do not respond, the first connection takes half
+            ///   of the connect timeout, and switching to a new primary takes up to 7 s longer. A
+            ///   new client trusts the sentinels that do respond, although they may report an
+            ///   outdated primary.
+            /// - If equally many sentinels report each of two servers, and both servers claim to be
+            ///   the primary, requests fail with a transient error. If one of these servers does
+            ///   not respond, each new connection waits 5 s, so a lock with a ttl below 10 s can be
+            ///   lost.
+            ///
+            /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
+            /// replicas stops granting and renewing locks. Its holders then lose their locks at
+            /// their deadlines.
+            ///
+            /// ```no_run
+            #[doc = concat!("# async fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
+            /// let sentinels = ["redis://10.0.0.1:26379", "redis://10.0.0.2:26379",
+            /// "redis://10.0.0.3:26379"];
+            #[doc = concat!("let backend = ", $crate_name, "::", stringify!($Backend), "::sentinel(sentinels, \"mymaster\").connect().await?;")]
+            /// # Ok(())
+            /// # }
+            /// ```
+            pub fn sentinel(
+                sentinels: impl IntoIterator<Item = impl Into<String>>,
+                primary: impl Into<String>,
+            ) -> $Builder {
+                let sentinels = sentinels.into_iter().map(Into::into).collect();
+                let servers = $crate::Servers::Sentinel(sentinels, primary.into());
+                $Builder($crate::Builder::new(servers))
+            }
+
+            /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
+            /// backend discovers the others. All nodes must accept the same credentials.
+            ///
+            /// While a slot migrates to another node, its held locks are renewed and released as
+            /// usual. An attempt on a free lock may fail with a transient error.
+            ///
+            /// A plain `redis://` URL reaches only one node, so calls for the locks of other nodes
+            /// fail immediately.
+            ///
+            /// ```no_run
+            #[doc = concat!("# async fn example() -> Result<(), ", $crate_name, "::lock_core::BackendError> {")]
+            /// let nodes = ["redis://10.0.0.1:6379", "redis://10.0.0.2:6379"];
+            #[doc = concat!("let backend = ", $crate_name, "::", stringify!($Backend), "::cluster(nodes).connect().await?;")]
+            /// # Ok(())
+            /// # }
+            /// ```
+            #[cfg(feature = "cluster")]
+            pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> $Builder {
+                let nodes = nodes.into_iter().map(Into::into).collect();
+                $Builder($crate::Builder::new($crate::Servers::Cluster(nodes)))
+            }
+
+            /// Disables wake-ups: this backend neither publishes them nor subscribes to them.
+            /// Waiters poll instead, in other processes too. Use this if the Redis user may not
+            /// publish and subscribe, because otherwise the first attempt fails.
+            #[must_use]
+            pub fn without_wakeups(self) -> Self {
+                Self(self.0.without_wakeups())
+            }
+
+            /// Sets how long a lock's fencing counter is kept after the lock is released or
+            /// expires. Default: about 15 minutes. A counter uses about 150 bytes per key.
+            ///
+            /// Fencing tokens are derived from the server's clock, so they increase even after the
+            /// lock's counter has expired. The counter only matters when that clock goes backwards,
+            /// for example after a failover. Choose a lifetime that exceeds the clock skew between
+            /// your servers.
+            ///
+            /// A grant can reserve extra fencing tokens for later hand-offs. Tokens are the
+            /// server's time in microseconds, so this puts the lock's fencing counter ahead of the
+            /// server's clock: by up to 64 µs, or by more if the lock is granted over 15,000 times
+            /// per second. Tokens can go backwards if the server loses its data before its clock
+            /// has caught up with the counter.
+            #[must_use]
+            pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
+                Self(self.0.with_counter_lifetime(lifetime))
+            }
+
+            /// Generates fencing tokens without the server's clock, for servers that do not allow
+            /// `TIME` in scripts. The counters never expire.
+            ///
+            /// With this option, fencing tokens start at 1. Shared locks are not supported, and
+            /// waiters are not served in FIFO order.
+            ///
+            /// **Warning:** If the server loses its data, tokens start at 1 again. Either all
+            /// processes that share locks must use this option, or none of them.
+            #[must_use]
+            pub fn without_server_clock(self) -> Self {
+                Self(self.0.without_server_clock())
+            }
+
+            /// Returns whether the server may evict locks when it runs out of memory: it has a
+            /// `maxmemory`, and a policy other than `noeviction`. The `volatile-` policies evict
+            /// locks too, because every lock has a ttl.
+            ///
+            /// Returns `None` if this is unknown: the server has no `INFO`, the user may not send
+            /// it, the server is older than Redis 7, or
+            #[doc = concat!("[native commands](", stringify!($Builder), "::with_native_commands) are used.")]
+            /// Call this when the application starts. It sends one request. In a cluster, it checks
+            /// only one node.
+            ///
+            /// ```no_run
+            /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+            #[doc = concat!("let backend = ", $crate_name, "::", stringify!($Backend), "::connect(\"redis://127.0.0.1:6379\").await?;")]
+            /// if backend.may_evict().await? == Some(true) {
+            ///     return Err("set maxmemory-policy noeviction".into());
+            /// }
+            /// # Ok(())
+            /// # }
+            /// ```
+            ///
+            /// # Errors
+            ///
+            /// The same as those of [`inspect`](lock_core::LockBackend::inspect).
+            ///
+            /// # Cancel safety
+            ///
+            /// The request changes nothing on the server.
+            pub async fn may_evict(
+                &self,
+            ) -> Result<Option<bool>, ::lock_core::backend::BackendError> {
+                self.may_evict_boxed().await
+            }
+
+            /// Keeps the code for requests out of the caller's crate.
+            fn may_evict_boxed(
+                &self,
+            ) -> $crate::Boxed<'_, Result<Option<bool>, ::lock_core::backend::BackendError>> {
+                $crate::boxed(self.0.may_evict())
+            }
+        }
+
+        impl ::std::fmt::Debug for $Backend {
+            fn fmt(&self, f: &mut ::std::fmt::Formatter<'_>) -> ::std::fmt::Result {
+                write!(f, concat!(stringify!($Backend), "({})"), self.0)
+            }
+        }
+    };
+}
