@@ -278,8 +278,8 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
                 // It panicked, or was dropped with its runtime.
                 Err(_) => Failure::new(
                     FailureKind::Disconnected,
-                    "connecting was interrupted: the runtime has shut down, or has no timers or \
-                     no I/O (`enable_all`)",
+                    "connecting was interrupted: the tokio runtime has shut down, or was built \
+                     without `enable_all`",
                 ),
             });
         }

@@ -46,7 +46,8 @@ impl ExternalConnection for External {
     fn send<'a>(&'a self, command: &'a [&'a str]) -> BoxFuture<'a, Result<Reply, Failure>> {
         Box::pin(async move {
             let runtime = Handle::try_current().map_err(|_| {
-                let text = "call this inside a tokio runtime: connections need one";
+                let text = "cannot connect outside a tokio runtime: call this from a task, \
+                            or inside `block_on`";
                 Failure::new(FailureKind::NotSent, text)
             })?;
             let sent = Sent::new(&self.client, command, runtime).await;

@@ -18,7 +18,8 @@ use crate::types::error::BackendError;
 ///
 /// A transient error outside a tokio runtime.
 pub fn current_runtime() -> Result<Handle, BackendError> {
-    let text = "call this inside a tokio runtime: connections need one";
+    let text =
+        "cannot connect outside a tokio runtime: call this from a task, or inside `block_on`";
     Handle::try_current().map_err(|_| BackendError::transient(text))
 }
 

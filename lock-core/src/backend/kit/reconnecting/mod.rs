@@ -238,7 +238,7 @@ impl<C: Connect> Reconnecting<C> {
             if CallContext::current().is_last_poll {
                 return Poll::Ready(Err(why("no response within the operation timeout")));
             }
-            let cut_off = "the runtime has shut down, or has no timers or no I/O (`enable_all`)";
+            let cut_off = "the tokio runtime has shut down, or was built without `enable_all`";
             let result = result.as_mut().poll(context);
             result.map(|result| result.unwrap_or_else(|| Err(why(cut_off))))
         })
