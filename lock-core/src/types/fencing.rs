@@ -107,10 +107,10 @@ impl FencingRange {
 /// ```
 ///
 /// A resource outside the process makes the same comparison in the same step as its write. In SQL,
-/// for a row that exists:
+/// for a row that exists and has the column `fence BIGINT NOT NULL DEFAULT 0`:
 ///
 /// ```sql
-/// -- no row changed = the token is too old: stop
+/// -- If no row changes, a later holder has written: stop.
 /// UPDATE account SET balance = :balance, fence = :token WHERE id = :id AND fence <= :token;
 /// ```
 ///
