@@ -14,10 +14,10 @@ use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 /// Runs each request in a task that continues if its caller is cancelled, at most
 /// [`REQUESTS_AT_ONCE`] at a time. Dropping this value cancels the tasks.
 ///
-/// Keep a `DetachedRequests` in the same struct as the client of the store's driver, and use that
-/// struct as the connection type of the pool that you pass to [`send_over`](crate::send_over). When
-/// the client is unresponsive, `send_over` replaces the struct. That drops the `DetachedRequests`,
-/// and so cancels the requests that would otherwise hang forever.
+/// Create a struct that contains both this value and the store's client, and use that struct as the
+/// connection type of the pool that you pass to [`send_over`](crate::send_over). When the client is
+/// unresponsive, `send_over` replaces the whole struct. That drops this value, and so cancels the
+/// requests that would otherwise hang forever.
 #[derive(Debug)]
 pub struct DetachedRequests {
     permits: Arc<Semaphore>,

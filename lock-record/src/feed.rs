@@ -55,11 +55,11 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 /// [`Backoff`] delay. The task wakes all subscribers after each failure, and again when the new
 /// stream is open, because they may have missed a write.
 ///
-/// If the feed [filters](ChangeFeed::FILTERS), the background task reopens its stream with a filter
-/// for the keys that have subscribers, at most once per [`REQUEST_LIMIT`]. A subscription to a key
-/// outside that filter makes the task open an unfiltered stream, which also covers all later
-/// subscriptions. So the task opens at most two new streams per `REQUEST_LIMIT`, however many
-/// waiters come and go.
+/// Some feeds can [filter](ChangeFeed::FILTERS) their stream by key. For such a feed, the
+/// background task reopens its stream with a filter for the keys that have subscribers, at most
+/// once per [`REQUEST_LIMIT`]. If a waiter subscribes to a key outside that filter, the task opens
+/// an unfiltered stream, which also covers all later subscriptions. So the task opens at most two
+/// new streams per `REQUEST_LIMIT`, however many waiters come and go.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 

@@ -182,8 +182,8 @@ pub struct Stored<V> {
     pub version: V,
     /// When the store wrote this version.
     pub written: Option<Stamp>,
-    /// The write of another lock library, if that library has changed the record since `text` was
-    /// written.
+    /// Set if another lock library has changed the record since fencelock wrote `text`. It
+    /// describes that change.
     pub foreign: Option<ForeignWrite>,
 }
 
@@ -198,8 +198,7 @@ impl<V> Stored<V> {
         }
     }
 
-    /// Sets `foreign`, which reports that another lock library has changed the record since `text`
-    /// was written.
+    /// Records that another lock library has changed the record since fencelock wrote `text`.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Option<ForeignWrite>) -> Self {
         self.foreign = foreign;
@@ -241,7 +240,7 @@ pub struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Creates a draft.
+    /// Creates a record to write, with the JSON `text` and the holder whose entry expires last.
     #[must_use]
     pub const fn new(text: &'a str, holder: Option<&'a Holder>) -> Self {
         Self { text, holder }

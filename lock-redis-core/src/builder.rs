@@ -12,7 +12,7 @@ use crate::topology::Deployment;
 
 /// The settings of a backend that is not connected yet.
 pub struct Builder<C: Client> {
-    /// The servers.
+    /// The URLs of the servers: a single server, the sentinels, or some nodes of a cluster.
     pub servers: Servers,
     /// How to connect to each server.
     pub settings: Settings<C::Settings>,

@@ -112,7 +112,7 @@ pub trait Subscriber: Send + Sync + 'static {
     fn ping(&self) -> impl Future<Output = Result<Result<(), Failure>, Failure>> + Send;
 }
 
-/// The command that is used to subscribe.
+/// The kind of a Pub/Sub channel, which determines the command that subscribes to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ChannelKind {
     /// `SUBSCRIBE`: messages reach every server.

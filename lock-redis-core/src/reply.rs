@@ -19,8 +19,8 @@ pub enum Reply {
 }
 
 impl Reply {
-    /// Whether this reply has a form that one of our scripts can return. If not, something between
-    /// the client and the server is mixing up replies.
+    /// Whether this reply has a form that one of this crate's Lua scripts can return. If the reply
+    /// to a script does not, something between the client and the server is mixing up replies.
     #[must_use]
     pub fn is_from_script(&self) -> bool {
         let parts = match self {

@@ -28,7 +28,8 @@ pub(crate) struct Context<L: Holding + Scheduled> {
     pub(crate) store: Arc<StoreClient>,
     pub(crate) queues: Arc<WaitQueues<L>>,
     pub(crate) misuse: MisuseLog,
-    /// The process that created this context.
+    /// The ID of the process that created this context. A different ID later shows that the process
+    /// has forked.
     process: u32,
     /// The timer queue (`Schedule`) for the leases of each runtime. The helper `PerRuntime` is not
     /// used here for two reasons: a timer queue must survive its runtime as long as guards exist,

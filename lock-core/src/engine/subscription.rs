@@ -25,8 +25,8 @@ use crate::types::key::LockKey;
 #[derive(Default)]
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
-    /// Whether the last busy response said that this waiter is in a FIFO queue at the store,
-    /// although the store does not guarantee FIFO order in general. See
+    /// Whether the last busy response said that the store serves this waiter in FIFO order. Some
+    /// stores do that for individual waiters, although they cannot guarantee it for all. See
     /// [`Busy::is_queued`](crate::backend::Busy::is_queued).
     pub(crate) is_queued: bool,
     pub(crate) subscription: Subscription,
@@ -56,9 +56,9 @@ pub(crate) enum Subscription {
 }
 
 impl Subscription {
-    /// Waits for a wake-up. If `listens` is false, ignores the wake-ups of an active subscription.
-    /// When the store confirms a pending subscription, this method returns regardless of `listens`,
-    /// because the waiter may have missed a release just before the confirmation.
+    /// Waits for a wake-up. If `listens` is false, the wake-ups of an active subscription are
+    /// ignored. The method also returns when the store confirms a pending subscription, regardless
+    /// of `listens`, because the waiter may have missed a release just before that confirmation.
     pub(crate) async fn woken(&mut self, listens: bool) {
         match self {
             Self::Active(wakeup, _) if listens => return wakeup.notified().await,
@@ -138,9 +138,9 @@ impl StoreSession {
         }
     }
 
-    /// Updates the session after a grant. The store removes the waiter's place in its queue when it
-    /// grants the lock, so the next attempt gets a new place. A subscription that may be tied to
-    /// the old place is therefore dropped.
+    /// Updates the session after a grant. When the store grants the lock, it removes the waiter's
+    /// place from its queue. A subscription that was made for that place could miss the wake-ups
+    /// for the next waiter's new place, so it is dropped.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(

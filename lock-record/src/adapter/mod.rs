@@ -92,7 +92,7 @@ impl<S: RecordStore> RecordBackend<S> {
         self
     }
 
-    /// The store.
+    /// Returns the record store on which this backend keeps its locks.
     pub const fn store(&self) -> &S {
         &self.store
     }
@@ -187,9 +187,9 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// Returns two facts for `backend_tests!`. The first is how much later than its ttl an entry
-    /// may expire, or `None` if the store's clock is not used. The second is whether the store can
-    /// report that a write was definitely rejected.
+    /// Returns two facts about the store, which the macro `backend_tests!` needs. The first is how
+    /// much later than its ttl an entry may expire, or `None` if the store's clock is not used. The
+    /// second is whether the store can report that a write was definitely rejected.
     #[doc(hidden)]
     pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);

@@ -69,7 +69,7 @@ impl Url {
         })
     }
 
-    /// The value of an option.
+    /// Returns the value of the query parameter `name`, or `None` if the URL does not have it.
     #[must_use]
     pub fn option(&self, name: &str) -> Option<&str> {
         self.options.get(name).map(String::as_str)

@@ -41,8 +41,9 @@ const TOKENS_END: u64 = 1 << 53;
 /// How often a queued waiter retries.
 const RECHECK: Duration = Duration::from_secs(1);
 
-/// The current time for one operation on a `LockState`, as durations since 1970. This time never
-/// decides whether an entry has expired.
+/// The current time for one operation on a `LockState`, as durations since 1970. It is used only
+/// for the timestamp of a grant and for new fencing tokens, and never decides whether an entry has
+/// expired.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
     /// The time that is recorded for a grant.

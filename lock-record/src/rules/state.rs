@@ -8,8 +8,8 @@ use lock_core::fencing::FencingRange;
 
 /// The entries, the waiters and the fencing tokens of one lock, at one instant.
 ///
-/// `N` is the store's own data for each entry. Operations on the state preserve this data, and a
-/// new entry has `N::default()`.
+/// `N` is the type of extra data that the store keeps with each entry. Operations on the state
+/// preserve this data, and a new entry has `N::default()`.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockState<N> {
@@ -27,7 +27,7 @@ pub struct LockState<N> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Entry<N> {
-    /// The owner.
+    /// The holder's owner: the random identity of its acquisition.
     pub owner: Owner,
     /// The maximum number of holders that this holder allows, including itself.
     pub at_most: u32,
@@ -47,8 +47,7 @@ pub struct Entry<N> {
 pub struct Remaining {
     /// The entry lasts at least this long.
     pub least: Duration,
-    /// The upper bound of the remaining time: after this long, the holder no longer trusts the
-    /// entry.
+    /// The entry lasts at most this long. After this time, its holder no longer relies on it.
     pub most: Duration,
 }
 

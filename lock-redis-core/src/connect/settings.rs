@@ -13,8 +13,9 @@ pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// that says it was never sent, instead of with an unknown outcome.
 pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// The default timeout for a reply. By default, `lock-core` gives a lock operation at most this
-/// long, even on a slow server.
+/// The default timeout for a reply from the server. A lock operation has a separate timeout, which
+/// `lock-core` lengthens while the server is slow. By default, that timeout never exceeds this one,
+/// so a slow reply is not abandoned while its caller still waits.
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout for replies that the timeout of a lock operation does not cover: replies from a

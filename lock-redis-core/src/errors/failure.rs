@@ -20,7 +20,8 @@ pub struct Failure {
     cause: Option<BackendErrorCause>,
 }
 
-/// What a [`Failure`] says about the request and the connection.
+/// The kind of a [`Failure`]. It says whether the request may have been applied, and whether the
+/// connection still works.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FailureKind {
     /// The server returned an error. The text is the server's, starting with the error code.
@@ -112,7 +113,7 @@ impl Failure {
         self
     }
 
-    /// What is known about the request and the connection.
+    /// Returns whether the request may have been applied, and whether the connection still works.
     #[must_use]
     pub const fn kind(&self) -> FailureKind {
         self.kind
@@ -257,8 +258,9 @@ impl Failure {
 ///
 /// # Errors
 ///
-/// If no command got a reply, returns the first command's failure, because the failures of later
-/// commands do not show what happened to the first command.
+/// If no command got a reply, returns the first command's failure. The failure of a later command
+/// would mislead: it can say that nothing was sent, although the first command was sent and may
+/// have been applied.
 pub fn unless_all_failed<T>(
     replies: Vec<Result<T, Failure>>,
 ) -> Result<Vec<Result<T, Failure>>, Failure> {

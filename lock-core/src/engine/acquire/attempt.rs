@@ -50,8 +50,8 @@ pub(super) struct FailedAttempt {
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
     /// Whether the store was already sending wake-ups to this waiter before this attempt. If so,
-    /// the waiter receives every wake-up since the attempt, even if it subscribes only afterwards.
-    /// It then need not retry right after subscribing.
+    /// the waiter cannot have missed a release since the attempt, even if it subscribes only
+    /// afterwards. It can then skip the extra attempt that normally follows a new subscription.
     pub(super) listening: bool,
     /// Resolves when the release of the entry that this attempt may have created has got a response
     /// or has failed. `None` if the attempt cannot have created an entry.
@@ -68,9 +68,9 @@ struct PendingAttempt {
     owner: Owner,
     from: Option<Owner>,
     at_most: u32,
-    /// Whether the caller waits if the lock is busy. The attempt of a caller that does not wait
-    /// must not use this process's place in the store's queue, because the next waiter needs that
-    /// place.
+    /// Whether the caller waits if the lock is busy. Only a waiting caller's attempt may use this
+    /// process's place in the store's queue. Any other attempt would take that place away from the
+    /// next waiter.
     waits: bool,
     wait_kind: WaitKind,
     /// How long the lease may *linger*: keep its entry after the guard is released, so that the
@@ -330,7 +330,8 @@ impl PendingAttempt {
         )
     }
 
-    /// Keeps the place in the store's queue that a busy response returned.
+    /// Stores the waiter's place in the store's queue, which a busy response contained, in `head`.
+    /// The waiter's next attempt then uses the same place.
     fn keep_place(&self, head: &mut QueueHead, place: Option<Place>, is_queued: bool) {
         if place.is_none() && (head.session.is_none() || !self.waits) {
             return;

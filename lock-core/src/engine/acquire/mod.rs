@@ -59,7 +59,8 @@ pub(crate) struct Acquirer<'a> {
     counter: Option<&'a RetryCounter>,
 }
 
-/// The result of trying to accept a lease from the previous holder.
+/// The result of a waiter's try to take over the lease that the previous holder in this process has
+/// offered to it.
 enum Handoff {
     Accepted(NewLease),
     /// The waiter cannot use the lease, and is back at its original position in the wait queue.
@@ -291,9 +292,9 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // Check this caller's `LocalHandoff` limits if it got the lease in place of a waiter
-            // that did not accept it. The previous holder checked only the limits of the waiter to
-            // which it offered the lease.
+            // Check this caller's hand-off limits (`LocalHandoff`) if it got the lease in place of
+            // a waiter that did not accept it. The previous holder has checked only the limits of
+            // that other waiter.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -338,9 +339,9 @@ impl<'a> Acquirer<'a> {
     /// How long this caller's lease may *linger* if the lock is contended: keep its entry after the
     /// guard is released, so that the next caller in this process can get a hand-off.
     fn linger(&self) -> Duration {
-        // Keep an entry after its guard's release only if the backend works on any tokio runtime.
-        // With other backends, the entry could not be released once the holder's runtime has shut
-        // down.
+        // Allow a released lease to keep its entry for a later hand-off only if the backend works
+        // on any tokio runtime. With other backends, the entry could not be released once the
+        // holder's runtime has shut down.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()

@@ -40,7 +40,8 @@ pub(super) enum WakeReason {
     Recheck,
 }
 
-/// The inputs that can override the delay that the caller's options ask for.
+/// The facts that can shorten or lengthen the delay before the next attempt, compared with the
+/// delay that the caller's options ask for.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Situation {
     /// The minimum delay after the store has rejected an attempt with a permanent error, such as a
@@ -62,8 +63,9 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    /// Returns the delay before the next attempt, and the event that ends it. `regular` and
-    /// `reason` are the delay and the event that follow from the caller's options alone.
+    /// Returns the delay before the next attempt, and the event that ends it. `regular` is the
+    /// delay that the caller's options ask for, and `reason` is the event that ends that delay.
+    /// `Situation` can override both.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

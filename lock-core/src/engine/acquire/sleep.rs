@@ -42,7 +42,7 @@ const RESUBSCRIBE_AFTER: Duration = Duration::from_secs(5);
 pub(super) struct Sleeper<'a> {
     acquirer: &'a Acquirer<'a>,
     head: QueueHead,
-    /// When the last attempt finished.
+    /// The time at which the queue head's last attempt finished.
     since: Moment,
     end_of_wait: Deadline,
     /// Whether the last attempt was slow. If so, the next request must first get a permit from the
@@ -51,7 +51,8 @@ pub(super) struct Sleeper<'a> {
     permit: Option<RequestPermit>,
 }
 
-/// Why [`Sleeper::sleep`] has returned.
+/// What has ended a queue head's sleep: a wake-up, the completion of the future that it waited for,
+/// or its time limit.
 enum Awake<T> {
     Woken,
     Ready(T),
@@ -141,7 +142,8 @@ impl<'a> Sleeper<'a> {
                 }
                 _ => {}
             }
-            // Without wake-ups, the waiter polls according to its retry policy.
+            // If subscribing fails, the waiter gets no wake-ups, and polls according to its retry
+            // policy.
             Subscription::Failed(Moment::now())
         });
         // If subscribing takes a long time, for example because the login of its connection hangs,

@@ -27,7 +27,7 @@ use crate::types::error::{BackendError, LockError};
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 
-/// Jitter shortens a polling interval by up to this fraction.
+/// The largest fraction by which random jitter shortens a polling interval.
 const RECHECK_JITTER: f64 = 0.25;
 
 /// The maximum delay between attempts when the holder's entry should already have expired.
@@ -38,7 +38,9 @@ const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 /// has lasted one ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
-/// The longest wait that counts as [`WaitKind::Short`].
+/// A wait counts as [short](WaitKind::Short) if the caller's time limit is at most this long. Each
+/// attempt tells the backend whether its wait is short, and errors during a short wait are not
+/// logged as an outage.
 const SHORT_WAIT: Duration = Duration::from_secs(60);
 
 impl Acquirer<'_> {
@@ -118,10 +120,10 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // A waiter may replace a queue head that sleeps much longer than the waiter's own longest
-        // retry delay. Disable that rule if the store's preferred polling interval overrides this
-        // waiter's default delay. As the head, this waiter would poll at the store's interval too,
-        // so the replacement would gain nothing.
+        // Normally, a waiter may replace a queue head that sleeps much longer than the waiter's own
+        // longest retry delay. Disable that rule if this waiter would poll at the store's preferred
+        // interval instead of its own delay. It would then sleep as long as the current head, so
+        // replacing the head would gain nothing.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -157,9 +159,10 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Returns the error for a waiter that gives up before it became the queue head. As an
-    /// exception, a waiter for a shared lock that may still have room gets one last attempt. It
-    /// receives a `QueueHead` that belongs to no wait queue, with which it can send that attempt.
+    /// Returns the error for a waiter that gives up before it became the queue head. A waiter for a
+    /// shared lock is the exception: if the lock may still have room, it gets one last attempt
+    /// instead of an error. For that attempt, it receives a `QueueHead` that belongs to no wait
+    /// queue.
     fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
         let head = waiter.pass_group();
         head.ok_or_else(|| match waiter.last_failure() {
@@ -236,7 +239,8 @@ impl<'a> RetryLoop<'a> {
         Ok(head)
     }
 
-    /// Computes the delay after `failure`. Returns `None` if the retry policy gives up.
+    /// Computes the delay between the attempt that ended in `failure` and the next attempt. Returns
+    /// `None` if the retry policy gives up.
     fn next_pause(
         &mut self,
         failure: &AttemptFailure,
@@ -256,7 +260,8 @@ impl<'a> RetryLoop<'a> {
         Some(situation.pause(regular, reason))
     }
 
-    /// The minimum delay after `failure`, or `None` if a retry cannot help.
+    /// Returns the minimum delay before the attempt that follows `failure`, which is zero if the
+    /// lock was merely busy. Returns `None` if a retry cannot help.
     fn backoff_after(&mut self, failure: &AttemptFailure) -> Option<Duration> {
         let AttemptFailure::Error(error) = failure else {
             self.refusal = Refusal::default();
@@ -265,7 +270,9 @@ impl<'a> RetryLoop<'a> {
         self.refusal.pause_after(error, self.store().has_accepted())
     }
 
-    /// The delay that the caller's options ask for, or `None` if its retry policy gives up.
+    /// Returns the delay before the next attempt according to the caller's options: the polling
+    /// interval if the waiter relies on wake-ups, and the retry policy's delay otherwise. Returns
+    /// `None` if the retry policy gives up.
     fn regular_pause(&mut self, relies_on_wakeups: bool) -> Option<(Duration, WakeReason)> {
         if relies_on_wakeups {
             self.next_retry = None;
@@ -363,10 +370,10 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    /// Returns the polling interval that the store prefers, if it has one. Returns `None` if the
-    /// caller has configured its own interval, which takes precedence. If `reason` is `Recheck`,
-    /// the caller's own interval is its recheck interval (how often it polls in case a wake-up was
-    /// lost). For any other `reason`, it is the caller's retry delay.
+    /// Returns the polling interval that the store prefers, if it has one. A caller's own setting
+    /// takes precedence, so this returns `None` if the caller has configured the delay in question.
+    /// `reason` says which delay that is: the polling interval in case a wake-up is lost
+    /// (`Recheck`), or the retry delay.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

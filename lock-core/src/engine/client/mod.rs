@@ -70,8 +70,9 @@ pub(crate) struct StoreClient {
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
     /// The releases in flight that `try_acquire` waits for, so that its attempt does not find the
-    /// lock still busy. This covers only the releases that do not already block this process's wait
-    /// queue. Giving up a waiter's place in the store's queue counts as a release too.
+    /// lock still busy. A request that gives up a waiter's place in the store's queue counts as a
+    /// release too. A release that blocks this process's wait queue is not tracked here, because
+    /// callers wait for it in that queue.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
@@ -87,9 +88,9 @@ pub(crate) struct StoreClient {
     /// The number of jobs that have succeeded but may run again, because the store entry that
     /// records the success has not been written, or would expire too early.
     pub(crate) unrecorded_jobs: AtomicUsize,
-    /// The entries that this process wrote to record the start of a scheduled job, and then
-    /// withdrew because the job did not start. The store may still have these entries, but they
-    /// must not be taken as proof that the job has run in its period.
+    /// The entries that this process wrote to record the start of a scheduled job, and then tried
+    /// to delete because the job did not start after all. The store may still have these entries,
+    /// but they must not be taken as proof that the job has run in its period.
     #[cfg(feature = "calendar")]
     pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,
@@ -251,7 +252,8 @@ impl StoreClient {
         .await
     }
 
-    /// Interprets the store's response to a release.
+    /// Converts the store's response to a release into the result for the caller: the lock was
+    /// released, had expired, or had another owner.
     pub(crate) fn released(
         &self,
         key: &LockKey,

@@ -66,8 +66,8 @@ impl Budget {
         }
     }
 
-    /// Passes the lock's renewal timeout to the connection code in `backend::kit`. That code uses
-    /// the timeout to decide how long a login may hang before it starts another login. So if this
+    /// Tells the code that opens connections how long a renewal of this lock may take. That code
+    /// derives from it how long a login may hang before it starts a second login. So if this
     /// request needs a new connection, it connects with the same timing as a renewal of the lock.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);

@@ -75,9 +75,10 @@ pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 /// `took` this long. The threshold is a quarter of the operation timeout, so that flow control
 /// takes effect before requests time out.
 ///
-/// `took` includes the time that the last request waited for its permit. While the permits limit
-/// the load, the store itself responds quickly. So if `took` excluded that wait, every request
-/// would look fast, and all callers would stop asking for permits and overload the store again.
+/// The duration of the last request includes the time that it waited for its permit. While the
+/// permits limit the load, the store itself responds quickly. So without that waiting time, every
+/// request would look fast, and all callers would stop asking for permits and overload the store
+/// again.
 pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
@@ -94,8 +95,9 @@ impl Window {
         }
     }
 
-    /// Waits for a permit. Gives up and returns `None` if no caller at all has received a permit
-    /// for twice `timeouts.extended`, the request timeout on a slow store.
+    /// Waits for a permit to send a request. Returns `None` if the semaphore seems to be stuck: no
+    /// caller at all has received a permit for twice the request timeout of a slow store
+    /// (`timeouts.extended`).
     ///
     /// A caller keeps a permit for at most two requests: a subscription and an attempt. So if no
     /// permit becomes available within two request timeouts, the permits must belong to futures

@@ -28,11 +28,11 @@ pub(crate) struct ClosedLease {
     /// Tracks the entry's deadline after the lease has ended for its holder. This is a copy of the
     /// lease's state, so that later renewals cannot make the guard report the lock as held again.
     validity: Validity,
-    /// Renewals never extend the entry beyond this time.
+    /// The time beyond which renewals never extend the entry.
     limit: Deadline,
-    /// The latest time at which the entry could expire, as known when the lease ended. The
-    /// `validity` field was copied from the lease just before the lease ended, so that field misses
-    /// a renewal that started after the copy was made. `latest_expiry` includes such a renewal.
+    /// The latest time at which the entry could expire, as known when the lease ended. The field
+    /// `validity` cannot tell this: it was copied just before the lease ended, so it misses a
+    /// renewal that started in between.
     latest_expiry: Deadline,
 }
 
@@ -41,7 +41,7 @@ impl Lease {
     /// release it later through the returned value. Fails if the lease has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
-        // Copy the lease's deadline and expiry before calling `close`, because `close` moves the
+        // Copy the lease's deadline and expiry before ending the lease, because ending it moves the
         // deadline earlier.
         let mut validity = self.state().validity.handed_off();
         validity.lower_deadline(deadline);

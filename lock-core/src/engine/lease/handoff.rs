@@ -38,12 +38,13 @@ use crate::types::key::LockKey;
 /// and the time for which they may continue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HandoffChain {
-    /// When the store granted the lock.
+    /// When the store granted the lock to the first of the holders that have passed it on by
+    /// hand-off.
     since: Moment,
     handoffs: u16,
-    /// How long a released lease may keep its entry while it waits for a local waiter. This is the
-    /// shortest such time that any holder since the grant has allowed. It is in microseconds, to
-    /// keep a lease small.
+    /// How long a released lease may keep its entry while it waits for a local waiter. Each holder
+    /// since the grant has its own limit, and this is the shortest of them. It is in microseconds,
+    /// to keep a lease small.
     linger: u32,
 }
 
@@ -230,9 +231,10 @@ impl Lease {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
-        // The offer cannot be withdrawn, because a waiter has taken it from the wait queue. If that
-        // waiter has not accepted the lease yet, set a timer to check the offer again. The timer
-        // keeps the lease in the timer queue, where a shutdown looks for the leases to release.
+        // The offer cannot be withdrawn, because a waiter has already taken the lease out of the
+        // wait queue. If that waiter has not accepted the lease yet, set a timer to check the offer
+        // again. The timer also keeps the lease in the timer queue, where a shutdown looks for the
+        // leases to release.
         let mut state = self.state();
         if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
@@ -285,10 +287,10 @@ impl Lease {
     /// Whether a lease that was handed off has enough time left to go to the next holder without a
     /// renewal.
     ///
-    /// A guard that is renewed automatically usually has two thirds of the ttl left just before a
-    /// renewal, so that much is enough for the next holder. But if the next holder has disabled
-    /// renewals, or lets the entry expire instead of releasing it, that holder needs as much time
-    /// as a new grant would give it.
+    /// The next holder needs two thirds of the ttl, because an automatically renewed guard also
+    /// gets down to that just before a renewal. But if the next holder has disabled renewals, or
+    /// lets the entry expire instead of releasing it, that holder needs as much time as a new grant
+    /// would give it.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();
@@ -336,9 +338,9 @@ impl Lease {
         self.offer_or_release(state);
     }
 
-    /// Offers a lease whose guard has ended to the next waiter, or releases it. This removes the
-    /// lease from the timer queue, where a shutdown looks for leases. So the caller must hold an
-    /// `InFlightCall`, which makes a shutdown wait.
+    /// Offers a lease whose guard has ended to the next waiter, and releases the lease if no waiter
+    /// can take it. This removes the lease from the timer queue, where a shutdown looks for leases.
+    /// So the caller must hold an `InFlightCall`, which makes a shutdown wait.
     pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let now = Moment::now();
         if let Some(slot) = state.schedule_slot.take() {

@@ -38,7 +38,8 @@ struct KeepEntry {
     call: InFlightCall<Arc<Lease>>,
     /// When the period given to `keep_for` ends, and the entry should expire.
     end: Deadline,
-    /// The deadline that the lease had when it ended. Failed requests are retried until this time.
+    /// The time at which retries of a failed request stop. It is the deadline that the lease had
+    /// when it ended.
     last_try: Deadline,
 }
 
@@ -80,7 +81,8 @@ impl Lease {
         }
     }
 
-    /// Asks the store to expire the entry at `end`, and retries until `last_try`.
+    /// Asks the store to let the entry expire at the time `end`. Retries a failed request until the
+    /// time `last_try`.
     async fn end_entry_at(
         self: &Arc<Self>,
         end: Deadline,
@@ -98,8 +100,9 @@ impl Lease {
             end,
             how: Renew::Exactly,
             timeout,
-            // Allow at least one operation timeout, because `last_try` may have passed while this
-            // task waited for the renewal in flight.
+            // Retry for at least one operation timeout from now. The lease's old deadline, at which
+            // retries normally stop, may have passed while this task waited for the renewal in
+            // flight.
             give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
             for_holder: false,
             is_merged: false,

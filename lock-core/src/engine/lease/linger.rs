@@ -55,16 +55,17 @@ impl Lease {
         true
     }
 
-    /// If the lease was released but has kept its entry for a possible hand-off, offers the lease
-    /// to the first waiter, or releases the entry.
+    /// Ends the short time for which a released lease keeps its entry for a possible hand-off.
+    /// Offers the lease to the first waiter, and releases the entry if no waiter can take it. Does
+    /// nothing if the lease is in any other state.
     pub(crate) fn end_linger(self: &Arc<Self>) {
         let mut state = self.state();
         if state.entry != EntryState::Lingering {
             return;
         }
-        // Change the state while holding the mutex, so that only one of several concurrent callers
-        // offers or releases the lease. Setting the state back to `EntryState::Open` does not make
-        // the released guard valid again.
+        // Leave the lingering state while holding the mutex, so that only one of several concurrent
+        // callers offers or releases the lease. The released guard stays invalid, although the
+        // state is `Open` again.
         state.entry = EntryState::Open;
         self.reschedule(&self.context.store.call(), || self.offer_or_release(state));
     }

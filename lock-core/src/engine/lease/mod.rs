@@ -66,8 +66,8 @@ use handoff::HandoffChain;
 use state::{State, StateGuard};
 use validity::{Sent, Validity};
 
-// The `context`, `schedule` and `queue` modules are generic over the lease type, so that they do
-// not depend on this module. These aliases instantiate their types for `Lease`.
+// The types of the modules `context`, `schedule` and `queue` are generic over the lease type, so
+// that those modules do not depend on this one. These aliases fill in `Lease`.
 pub(crate) type Context = context::Context<Lease>;
 pub(crate) type Schedule = schedule::Schedule<Lease>;
 pub(crate) type Entered = queue::Entered<Lease>;
@@ -192,7 +192,7 @@ impl Lease {
         &self.context.store
     }
 
-    /// The spawner of the runtime on which the lock was acquired.
+    /// Returns the handle that spawns tasks on the runtime on which the lock was acquired.
     pub(crate) fn spawner(&self) -> &Arc<Spawner> {
         self.schedule.spawner()
     }
@@ -207,8 +207,9 @@ impl Lease {
         StateGuard::new(state, &self.changed)
     }
 
-    /// Takes the lease's `HeadPosition`, which keeps the waiters of this process from sending
-    /// attempts while the lock is held. Dropping the result makes the next waiter the queue head.
+    /// Takes the `HeadPosition` out of the lease. That value keeps the waiters of this process from
+    /// sending attempts while the lock is held, and dropping it makes the next waiter the queue
+    /// head.
     fn take_head_position(&self, state: &mut State) -> Option<HeadPosition> {
         let generation = std::mem::take(&mut state.queue_generation);
         HeadPosition::restore(&self.context.queues, &self.key, generation)
@@ -330,7 +331,8 @@ impl Lease {
         }
     }
 
-    /// Builds the backend request that `sent` describes.
+    /// Builds the renewal request for the backend, with the ttl and the mode that were recorded in
+    /// `sent`.
     fn request(&self, sent: &Sent) -> RenewRequest<'_> {
         RenewRequest::new(&self.key, &self.owner, sent.ttl(), sent.how())
     }

@@ -26,9 +26,9 @@ use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
-    /// The caller must release the entry, which may last until `latest_expiry`. `successor` blocks
-    /// this process's next attempt for the lock, so the caller must drop it once the store has
-    /// responded.
+    /// The caller must send a release for the entry, which may otherwise last until
+    /// `latest_expiry`. `successor` blocks this process's next attempt for the lock, so the caller
+    /// must drop it once the store has responded.
     Send {
         /// When the lease was closed.
         now: Moment,
@@ -216,9 +216,10 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// `successor` blocks the waiters of this process, and the background task drops it when the
-    /// first release request has finished. The task keeps the lease alive until then too, because
-    /// waiters stop waiting for a lease that no longer exists.
+    /// `successor` blocks the waiters of this process. The background task drops it when the first
+    /// release request has finished, which lets the next waiter send its attempt. The task also
+    /// keeps the lease alive until then. Otherwise the waiters would see that the lease no longer
+    /// exists, and stop waiting too early.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,

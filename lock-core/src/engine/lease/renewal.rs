@@ -31,7 +31,7 @@ use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
 
-/// The resolution of the renewal jitter. The delay between two renewals is `n / PARTS` of the
+/// The denominator of the renewal jitter. The delay between two renewals is `n / PARTS` of the
 /// renewal interval, for a random `n`, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
@@ -39,7 +39,7 @@ const PARTS: u32 = 1024;
 /// random 95 to 100 % of the renewal interval.
 const MIN_PARTS: u32 = 973;
 
-/// How to renew a lease that is due.
+/// How to send a renewal that is due: its timeout, and whether it may join a batch.
 pub(super) struct RenewalPlan {
     /// The timeout of the request.
     pub(super) timeout: Duration,
@@ -218,8 +218,9 @@ impl Lease {
         }
         state.is_updating = true;
         // If the holder has extended the entry beyond the configured ttl, renew it for its whole
-        // remaining time. The lease takes the entry's expiry from the last confirmed request, so
-        // after a renewal for the shorter ttl, it would underestimate that expiry.
+        // remaining time. A renewal for the shorter ttl would not shorten the entry. But the lease
+        // computes the entry's expiry from its last confirmed request, so it would then expect the
+        // entry to expire too early.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
         Some((sent, state.route, self.current_renewal_timeout(&state)))
@@ -243,10 +244,11 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually `plan_renewal` has already set the lease's timer for the next renewal. But if
-            // the old deadline came before that renewal, the timer is set to the deadline instead,
-            // so the next renewal must be scheduled now. `is_exact` detects this case: a timer for
-            // a deadline must not fire early, while a timer for a renewal may.
+            // Usually the lease's timer was already set for the next renewal when the current
+            // renewal became due. But if the lease's old deadline came before that next renewal,
+            // the timer was set to the deadline instead. In that case the next renewal must be
+            // scheduled now. Only a timer for a deadline is marked as `is_exact` (it must not fire
+            // early), so that flag shows which case applies.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 // Leave a gap before the next renewal. If each response takes a whole renewal
                 // interval, back-to-back renewals would starve calls such as `extend`, which wait
@@ -276,8 +278,8 @@ impl Lease {
         self.unqueue();
     }
 
-    /// Schedules a retry for a renewal that was due, because the task that should have sent it was
-    /// dropped.
+    /// Schedules a retry for a renewal that was due but never sent, because the task that should
+    /// have sent it was dropped.
     pub(super) fn unqueue(self: &Arc<Self>) {
         let mut state = self.state();
         let now = Moment::now();

@@ -93,12 +93,12 @@ impl Scheduled for Lease {
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// The rounded timeout of the requests that this task sends, on a store that handles one call
-    /// at a time (`merged_renewals`). The task sends all requests whose timeout rounds up to this
-    /// value, including those that become due while a call is in flight. `None` if the task sends
-    /// only its initial batch and the retries of that batch.
+    /// Set only on a store that handles one call at a time (`merged_renewals`). On such a store,
+    /// renewals are grouped by their rounded timeout, and one task sends all renewals of a group.
+    /// This field is the rounded timeout of this task's group. If it is `None`, the task sends only
+    /// its initial batch and the retries of that batch.
     class: Option<Duration>,
-    /// The requests of the next call.
+    /// The renewals and other changes of an expiry that this task sends in its next backend call.
     queued: Vec<Queued>,
     in_flight: Vec<(Queued, Sent)>,
 }
@@ -120,8 +120,9 @@ impl Renewer {
         response
     }
 
-    /// Spawns a task that sends the `queued` requests. If `class` is given, and a task is already
-    /// sending requests with that rounded timeout, the requests join that task's next call instead.
+    /// Spawns a task that sends the `queued` requests. On a store that handles one call at a time,
+    /// `class` is the rounded timeout of these requests. If a task is already sending requests with
+    /// that timeout, the requests join that task's next call instead, and no task is spawned.
     fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
@@ -206,8 +207,9 @@ impl Renewer {
     }
 
     /// Records that the queued requests are sent `now`, and drops those that are no longer needed.
-    /// Returns whether the batch must also be sent from the application's runtime, because the
-    /// library's renewal thread seems to have no connection. Also returns the batch's timeout.
+    /// Returns the batch's timeout, and whether the batch must also be sent from the application's
+    /// runtime. That is necessary if the library's renewal thread seems to have no connection to
+    /// the store.
     fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
         let mut via_application = false;
         let mut longest = Duration::ZERO;

@@ -44,9 +44,9 @@ pub(super) struct State {
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// Identifies this lease's `HeadPosition`, which blocks the lock's wait queue while the lock is
-    /// held. The queue assigns a new number whenever its head changes. Zero if this lease does not
-    /// block the queue.
+    /// The version number of the lock's wait queue at the time when this lease became its head. The
+    /// lease needs the number to unblock the queue when the lock is released. Zero if this lease
+    /// does not block the queue.
     pub(super) queue_generation: u64,
 }
 
@@ -105,8 +105,9 @@ struct DeferredNotify<'a> {
     /// Set if the lease ended while the mutex was held: the lease, the time of its grant, and the
     /// reason why it ended. These are logged after the mutex is unlocked.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// If the lock was lost, this keeps the lock's waiters blocked until the field is dropped. It
-    /// is dropped last, so that the holder is notified of the loss before the next waiter is woken.
+    /// If the lock was lost, this value keeps the lock's waiters blocked until it is dropped. It is
+    /// the last field to be dropped, so that the holder is notified of the loss before the next
+    /// waiter is woken.
     head_position: Option<HeadPosition>,
 }
 

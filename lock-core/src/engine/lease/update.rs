@@ -135,9 +135,9 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // Add this request to a batch of renewals only if the request's task will run on the same
-        // runtime as the timer task. Queuing the request may spawn the task that sends the batches,
-        // which must run on the timer task's runtime.
+        // A request may join a batch of renewals only if its task runs on the same runtime as the
+        // timer task, which triggers the renewals. The reason is that joining may spawn the task
+        // that sends the batches, and that task must run on the timer task's runtime.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
@@ -188,7 +188,8 @@ impl Lease {
                     for_holder: false,
                     is_merged: false,
                 };
-                // If this fails, the entry keeps its current expiry.
+                // If this request fails, the entry keeps its current expiry, and the lock only
+                // stays busy for longer than intended.
                 drop(lease.send_update(update).await);
             }
             drop(call);
@@ -210,10 +211,10 @@ impl Lease {
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
             // If an earlier try had an unknown outcome, the store may have applied it, so report
-            // `Unknown` instead of the last error. Report a `Lost` error only if the requested
-            // expiry is still in the future. Once that expiry has passed, a missing entry does not
-            // prove a loss: the earlier try may have succeeded, and the entry then expired as
-            // requested.
+            // `Unknown` instead of the last error. If the entry is missing, report `Lost` only
+            // while the requested expiry is still in the future. After that time, a missing entry
+            // does not prove a loss: the earlier try may have succeeded, and the entry then expired
+            // as requested.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -240,8 +241,8 @@ impl Lease {
         self.finish_update(update, sent, outcome, Moment::now())
     }
 
-    /// Records that a request for `update` is sent `now`, with the time until `update.end` as its
-    /// ttl. Fails if the request must no longer be sent.
+    /// Records that a request to change the entry's expiry is sent `now`. The request's ttl is the
+    /// time until the requested expiry, `update.end`. Fails if the request must no longer be sent.
     pub(super) fn start_update(
         self: &Arc<Self>,
         update: &Update,
@@ -274,7 +275,7 @@ impl Lease {
         Ok(sent)
     }
 
-    /// Applies the outcome of a request for `update`.
+    /// Updates the lease after a request to change its entry's expiry has succeeded or failed.
     pub(super) fn finish_update(
         self: &Arc<Self>,
         update: &Update,

@@ -59,7 +59,8 @@ impl AttemptFailure {
         }
     }
 
-    /// The error of a caller that has waited for `waited` and gives up.
+    /// Converts the failure into the error for a caller that gives up after it has waited for the
+    /// time `waited`.
     pub(crate) fn into_timeout(self, key: &LockKey, waited: Duration) -> LockError {
         match self {
             Self::Error(error) => error,

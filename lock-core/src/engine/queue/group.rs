@@ -48,8 +48,8 @@ impl HeadGroup {
         self.members.retain(|(member, _)| *member != rank);
     }
 
-    /// Returns the latest of the members' promises to run again. The group therefore counts as
-    /// stalled only when every member has missed its promised time.
+    /// Each member promises to run again by a certain time. This returns the latest of these times,
+    /// so that the group counts as stalled only when every member has missed its own time.
     pub(super) fn heartbeat(&self) -> Option<Heartbeat> {
         let heartbeats = self.members.iter().map(|(_, heartbeat)| *heartbeat);
         let first = self.members.first()?.1.since;

@@ -75,7 +75,7 @@ impl<H: Holding> QueueHead<H> {
         }
     }
 
-    /// The head of a new queue.
+    /// Creates the head of a queue that was just created for `key`.
     pub(super) fn first(
         queues: &Arc<WaitQueues<H>>,
         key: &LockKey,
@@ -171,9 +171,9 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the queue has a next waiter whose hand-off requirements satisfy `predicate`. If this
-    /// head has just created the queue, the first call returns `false` without looking, which saves
-    /// locking the queue's mutex.
+    /// Whether the queue has a next waiter, and that waiter's requirements for a hand-off satisfy
+    /// `predicate`. A queue that this head has just created rarely has a waiter, so the first call
+    /// on such a queue returns `false` without locking the queue's mutex.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -222,10 +222,10 @@ impl<H: Holding> QueueHead<H> {
     }
 
     /// Records in the queue that the store has granted the lock, and that `lease` now holds it.
-    /// Returns the queue's version number. The lease keeps that number, so that it can later
-    /// [restore](HeadPosition::restore) its `HeadPosition` and let the next waiter become the head.
-    /// A reader or semaphore task does not block the queue while it holds the lock. It leaves the
-    /// queue instead, and the result is zero.
+    /// Returns the queue's version number, which the lease needs to
+    /// [unblock](HeadPosition::restore) the queue when the lock is released. A reader or semaphore
+    /// task does not block the queue while it holds the lock. It leaves the queue instead, and the
+    /// result is zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -314,9 +314,9 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Consumes this value without letting the next waiter become the head, and returns the queue's
-    /// version number, from which `restore` can rebuild the value. A lease stores only this number,
-    /// because it already has the key and the wait queues.
+    /// Converts this value into the queue's version number, and keeps the queue blocked. `restore`
+    /// can rebuild the value from that number. A lease stores only the number, which saves memory
+    /// because the lease already has the key and the wait queues.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }

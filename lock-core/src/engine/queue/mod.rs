@@ -134,7 +134,7 @@ const SHARDS: usize = 32;
 
 /// A granted lock, as the wait queues see it.
 pub(crate) trait Holding: Send + Sync + Sized + 'static {
-    /// The time until which waiters wait for this holder.
+    /// The holder's deadline. After it, waiters stop waiting for this holder to release the lock.
     fn deadline(&self) -> Deadline;
 
     /// Describes the holder for the errors that other callers get. Returns `None` if the lock is
@@ -153,7 +153,8 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     fn waiter_arrived(self: &Arc<Self>);
 }
 
-/// The wait queues of one backend instance.
+/// The wait queues for all locks of one backend instance, with one queue for each key that is in
+/// use.
 pub(crate) struct WaitQueues<H> {
     shards: [Mutex<Shard<H>>; SHARDS],
     /// Whether the store wakes waiters when a lock is released.
@@ -189,10 +190,10 @@ impl<H: Holding> WaitQueues<H> {
     }
 
     /// Makes the caller the queue head for a single attempt, which it must send now and finish
-    /// within `timeout`. If another task is the head and has no recent busy response, only the
-    /// store can tell whether the lock is busy. The caller then gets a
-    /// [detached](QueueHead::detached) head, which lets it send the attempt without entering the
-    /// queue.
+    /// within `timeout`. If another task is the head, and has no recent busy response, only the
+    /// store can tell whether the lock is busy. In that case the caller gets a
+    /// [detached](QueueHead::detached) `QueueHead`: it allows one attempt, but does not enter the
+    /// queue or affect its waiters.
     ///
     /// # Errors
     ///
@@ -229,9 +230,9 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The stalled waiter that the caller replaces may have been offered a lease by
-                // hand-off. Release that lease. It has expired, because a valid lease would have
-                // made this function return early with a busy error.
+                // The caller is replacing a stalled waiter, which may have been offered a lease by
+                // hand-off. Release that lease. It must have expired, because this function has
+                // already returned a busy error if the lease is valid.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -254,8 +255,9 @@ impl<H: Holding> WaitQueues<H> {
     ///
     /// # Errors
     ///
-    /// Fails if a task of this process holds the lock exclusively. Also fails if the release of
-    /// such a task is still pending, unless that release is overdue or the queue has waiters.
+    /// Fails if a task of this process holds the lock exclusively. It also fails while the release
+    /// of that exclusive lock is in flight, unless the release is overdue or other tasks are
+    /// waiting in the queue.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -373,8 +375,8 @@ impl<H: Holding> WaitQueues<H> {
         let Some(promotion) = promotion else {
             return false;
         };
-        // Dropping a `QueueHead` that contains the offered lease calls `Holding::returned` on that
-        // lease.
+        // The next statement drops a `QueueHead` that contains the offered lease. That drop tells
+        // the lease that its hand-off has failed (`Holding::returned`).
         drop(QueueHead::new(self, key, promotion.generation, promotion));
         true
     }
@@ -395,13 +397,13 @@ impl<H: Holding> WaitQueues<H> {
     }
 }
 
-/// The role of a caller that has entered a wait queue.
+/// What a caller has become by entering a wait queue: its head, or a waiter.
 pub(crate) enum Entered<H: Holding> {
     Head(QueueHead<H>),
     Waiter(QueuedWaiter<H>),
 }
 
-/// Why a single attempt cannot be sent now.
+/// The reason why a caller that tries only once, as in `try_acquire`, cannot send its attempt now.
 pub(crate) enum EnterError {
     Busy(AttemptFailure),
     /// The queue has no waiter, but the previous holder's entry may still exist: its release is in

@@ -41,7 +41,7 @@ impl<H> Default for Shard<H> {
     }
 }
 
-/// The result of removing a waiter.
+/// What the caller must still do after it has removed a waiter from a queue.
 pub(super) enum Removal<H> {
     Done(AfterUnlock<H>),
     /// The removed waiter had been offered a lease by hand-off. It has been made the queue head,

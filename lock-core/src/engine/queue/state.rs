@@ -177,10 +177,10 @@ impl<H: Holding> WaitQueue<H> {
             _ => (None, false),
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
-        // A reader or semaphore task starts a group of queue heads, so that similar waiters can
-        // send their attempts concurrently with it. But if the task receives an exclusive lease by
-        // hand-off, it becomes the only head. It cannot use that lease and must pass it on or have
-        // it released, which a member of a group cannot do.
+        // A reader or semaphore task normally starts a group of queue heads, so that similar
+        // waiters can send their attempts concurrently with it. The exception is a task that is
+        // offered an exclusive lease. It cannot use that lease, and must pass it on or have it
+        // released. Only a single head can do that, so the task starts no group.
         let member = waiter
             .as_ref()
             .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());

@@ -116,9 +116,9 @@ impl<H: Holding> QueuedWaiter<H> {
     }
 
     /// Lets a reader or semaphore task that is about to give up send one last attempt, outside the
-    /// queue. Only a limited number of such tasks may send attempts concurrently. Returns `Some` if
-    /// that limit is the only reason why this task is still waiting, because the lock may then have
-    /// room for another holder.
+    /// queue. The queue limits how many such tasks send attempts concurrently, so a task may be
+    /// waiting although the lock has room for it. Returns `Some` only if that limit is the only
+    /// reason why this task is still waiting.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;
@@ -132,7 +132,8 @@ impl<H: Holding> QueuedWaiter<H> {
         may_pass.then(|| QueueHead::detached(&self.queues, &self.key))
     }
 
-    /// Why the lock is not free, as far as the queue knows.
+    /// Returns the failure that this waiter reports if it gives up now: that a task of this process
+    /// holds the lock, or the result of the queue head's last attempt.
     pub(crate) fn last_failure(&self) -> AttemptFailure {
         let now = Moment::now();
         let (snapshot, failure) = {

@@ -49,13 +49,15 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     timeouts: Timeouts,
     latest_expiry: Deadline,
     may_appear_later: bool,
-    /// A value that is kept alive until the first release gets a response or fails.
+    /// Any value that must not be dropped until the first release request gets a response or fails,
+    /// such as a guard that blocks the lock's wait queue.
     keep: Option<K>,
     is_repeated: bool,
     is_done: bool,
 }
 
-/// The task of a [`CleanupGuard`].
+/// The background task that releases one owner's entry. A [`CleanupGuard`] spawns it when it is
+/// dropped.
 struct BackgroundRelease<T> {
     store: Arc<StoreClient>,
     releases: Arc<ReleaseLimiter>,
@@ -67,7 +69,8 @@ struct BackgroundRelease<T> {
     /// Whether the attempt that creates the entry may still be in transit. If so, one release is
     /// not enough, because the entry may appear after that release.
     may_appear_later: bool,
-    /// A value that is kept alive until the first release gets a response or fails.
+    /// Any value that must not be dropped until the first release request gets a response or fails,
+    /// such as a guard that blocks the lock's wait queue.
     until_response: Option<T>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
@@ -117,9 +120,9 @@ impl<'a> CleanupGuard<'a> {
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
-    /// `keep` is dropped when the first background release gets a response or fails. Pass `None`
-    /// for `keep` if the caller sends a release itself before it drops the guard. The caller's
-    /// release may remove the entry, so with `None`, the background release does not report a
+    /// `keep` is a value that is dropped when the first background release gets a response or
+    /// fails. Pass `None` if the caller sends a release itself before it drops the guard. The
+    /// background release then expects that the entry may be gone already, and does not report a
     /// missing entry as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
@@ -252,9 +255,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // The previous release had an unknown outcome, and this release found no entry. A store
-            // that recovers from a stall may have processed this release before the stalled
-            // attempt, so release once more.
+            // The previous release had an unknown outcome, and this release found no entry. That
+            // does not prove that the entry will never exist: a store that recovers from a stall
+            // may process this release before the stalled attempt. So release once more.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
@@ -341,10 +344,10 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         // slow, avoid adding to the load: first get a permit from the semaphore that limits
         // concurrent requests.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait for the permit, and count a timeout as a failed release. After a
-            // failed release, this task exits if newer attempts have evicted its attempt from
-            // `AbandonedAttempts`, the bounded list of attempts that got no response. So background
-            // tasks cannot pile up here during a long outage.
+            // Limit the wait for the permit, and count a timeout as a failed release. This keeps
+            // background tasks from piling up here during a long outage: only a limited number of
+            // attempts without a response are remembered (`AbandonedAttempts`), and after a failed
+            // release, this task exits if its attempt is no longer among them.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

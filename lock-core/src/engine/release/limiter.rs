@@ -93,9 +93,9 @@ impl ReleasePermit<'_> {
                 break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
-            // Give the permit back if this release seems stuck: either no newer release has got a
-            // response since the last check, or a release that started later has overtaken this
-            // release. In both cases, this release is not just waiting in line at the store.
+            // Give the permit back if this release seems to be stuck, and is not just waiting in
+            // line at the store. That is the case if no newer release has got a response since the
+            // last check, or if a release that started later has already got its response.
             if now == before || now > number {
                 drop(self.permit);
                 break release.await;

@@ -46,13 +46,14 @@ const MAX_BURST: usize = 4 * MAX_BATCH;
 /// that acquires and releases locks in a loop does not have to spawn or wake the task each time.
 const IDLE_INTERVAL: Duration = Duration::from_millis(100);
 
-/// An item of a [`Schedule`].
+/// An item that a timer queue ([`Schedule`]) handles when it becomes due. The items are leases.
 pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// The type of the requests that wait in the [`Backlog`] while a backend call is in flight.
     type Queued: Send;
 
-    /// The client of the item's store. While the timer task handles the item, it counts that work
-    /// as an operation in flight on this client, so that a shutdown waits for the work to finish.
+    /// The client of the item's store. A shutdown waits for the operations that are in flight on
+    /// this client. The timer task counts its work on the item as such an operation, so that a
+    /// shutdown waits for that work too.
     fn store(&self) -> &Arc<StoreClient>;
 
     /// Handles the items that are due. Called by the timer task.
@@ -73,9 +74,9 @@ pub(crate) struct Schedule<T: Scheduled> {
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Signals that a new item is due before the sleeping timer task would wake up. The timer task
-    /// waits for this signal. So does the `StandBy` task, which replaces the timer task if a test
-    /// pauses tokio's clock.
+    /// Wakes the sleeping timer task when a new item is due before the task's planned wake-up time.
+    /// It also wakes the `StandBy` task, which replaces the timer task if a test pauses tokio's
+    /// clock.
     earlier: watch::Sender<()>,
 }
 
@@ -296,9 +297,9 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`. Apply that
-            // limit to its planned wake-up time, `next_check`, right now. The `StandBy` task, which
-            // replaces the timer task if a test pauses tokio's clock, sleeps until `next_check`,
+            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`. Record that
+            // earlier wake-up time in `next_check` right now, for the `StandBy` task. That task
+            // replaces the timer task if a test pauses tokio's clock. It sleeps until `next_check`,
             // and must not wake up later than the timer task.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));

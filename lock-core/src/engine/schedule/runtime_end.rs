@@ -29,9 +29,9 @@ struct RuntimeWatcher<T: Scheduled> {
     store: Option<Arc<StoreClient>>,
 }
 
-/// Delays the shutdown of a runtime until no call to the store is in flight. A lease that the timer
-/// task is handling at that moment is not in the timer queue, so it is not notified of the
-/// shutdown. The delay gives a release of that lease time to finish.
+/// Delays the shutdown of a runtime until no call to the store is in flight. The reason is a lease
+/// that the timer task is handling at that moment: it is not in the timer queue, so it is not
+/// notified of the shutdown. The delay gives a release of that lease time to finish.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {

@@ -92,7 +92,8 @@ impl<C: AsRef<InFlight>> Call<C> {
     /// Counts a call that may create an entry. Returns `None` if a shutdown has begun.
     pub(crate) fn begin(counter: C) -> Option<Self> {
         let before = counter.as_ref().state.fetch_add(CALL, SeqCst);
-        // During a shutdown, `filter` drops the call, which undoes the increment.
+        // If a shutdown has begun, `filter` drops the new `Call`, which decrements the count of
+        // calls again.
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
@@ -119,7 +120,7 @@ impl<C: AsRef<InFlight>> Call<C> {
         output
     }
 
-    /// Returns the `counter` with which this guard was created.
+    /// Returns the reference to the counter of calls in flight with which this guard was created.
     pub(crate) fn get(&self) -> &C {
         &self.0
     }

@@ -1,5 +1,5 @@
-//! The invariant that lets a shutdown release every lock, while other threads are still acquiring
-//! and releasing locks.
+//! How a shutdown finds and releases every lock, while other threads are still acquiring and
+//! releasing locks. It relies on this invariant:
 //!
 //! **Each entry that this process must release has a lease in a timer queue, or a call in flight.**
 //! A timer queue (`Schedule`) triggers the renewals of its leases, and a *call* is a guard that

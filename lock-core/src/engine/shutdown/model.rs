@@ -42,7 +42,7 @@ impl Notify {
     }
 }
 
-/// A process with one lock.
+/// The model of a process that has one lock and can shut down.
 struct Process {
     in_flight: InFlight,
     is_scheduled: Mutex<bool>,

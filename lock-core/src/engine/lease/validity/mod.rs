@@ -70,8 +70,9 @@ pub(super) struct Sent {
     ttl: Duration,
     how: Renew,
     number: u32,
-    /// Whether earlier requests could still change the entry, as recorded just before this request
-    /// was sent. The lease restores this value if the store definitely did not apply this request.
+    /// A copy of the lease's flags for requests with an unknown outcome, made just before this
+    /// request was sent. The lease restores the flags if the store definitely did not apply this
+    /// request.
     uncertainty_before: Uncertainty,
 }
 
@@ -180,10 +181,10 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// Returns a copy of this state for the code that uses the entry after this lease has ended,
-    /// such as the next guard after a hand-off. The copy is not marked as ended, so renewals can
-    /// extend its deadline again. The copy may go to another guard only if no request could still
-    /// change the entry when the lease ended: see [`is_settled`](Self::is_settled).
+    /// Returns a copy of this state that is not marked as ended, so that renewals can extend its
+    /// deadline again. The copy is for code that keeps using the entry after this lease has ended,
+    /// such as the next guard after a hand-off. It may go to another guard only if no request could
+    /// still change the entry when the lease ended: see [`is_settled`](Self::is_settled).
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
