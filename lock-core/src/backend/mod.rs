@@ -65,9 +65,9 @@ pub mod threaded;
 /// lock-core polls the future one last time. This lets [`Reconnecting`](kit::Reconnecting) report
 /// that a request that was still waiting for a connection was never sent.
 ///
-/// The helpers in `kit` read the timeout of a call from a thread-local variable, which also tells
-/// them whether the current poll is the last one before the call is dropped. So use these helpers
-/// inside the call's own future, and not in a spawned task.
+/// Use the helpers in `kit` inside the future of the backend method, and not in a spawned task.
+/// They read the call's timeout, and whether it has expired, from a thread-local variable.
+/// lock-core sets that variable only while it polls the method's future.
 ///
 /// A backend reports failures as errors. It logs only warnings about the deployment that no error
 /// would show, such as a password that is sent without encryption.
@@ -77,29 +77,29 @@ pub mod threaded;
 ///
 /// 1. A request takes effect in one atomic step at the store. A backend that reads before it writes
 ///    must make the write conditional on the entry being unchanged, and must read again if the
-///    entry has changed. `exclusion::of_many_concurrent_attempts_one_is_granted`,
-///    `exclusion::small_histories_are_linearizable`
-/// 2. An entry always has an expiry, which is set in the same step that creates the entry.
-///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl`
+///    entry has changed. Tests: `exclusion::of_many_concurrent_attempts_one_is_granted`,
+///    `exclusion::small_histories_are_linearizable`.
+/// 2. An entry always has an expiry, which is set in the same step that creates the entry. Tests:
+///    `expiry::every_entry_has_an_end`, `expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl`.
 /// 3. An entry lasts at least as long as requested, so round a ttl up to the store's resolution. If
 ///    the resolution is coarser than a millisecond, declare it in the test fixture. An entry
-///    belongs to its owner, and outlives the client that created it.
+///    belongs to its owner, and outlives the client that created it. Tests:
 ///    `expiry::an_entry_lasts_at_least_its_ttl`, `expiry::an_entry_outlives_its_guard`,
-///    `expiry::an_entry_outlives_the_client_that_took_it`
-/// 4. Only [`try_acquire`](LockBackend::try_acquire) creates an entry.
+///    `expiry::an_entry_outlives_the_client_that_took_it`.
+/// 4. Only [`try_acquire`](LockBackend::try_acquire) creates an entry. Tests:
 ///    `renewal::renewing_after_the_end_does_not_resurrect`,
-///    `renewal::renewing_after_a_release_does_not_resurrect`
+///    `renewal::renewing_after_a_release_does_not_resurrect`.
 /// 5. A request changes an entry only if it belongs to the owner in the request. The whole owner is
-///    compared. `ownership::a_stranger_cannot_release`, `renewal::a_stranger_cannot_renew`,
-///    `ownership::the_whole_owner_is_compared`
+///    compared. Tests: `ownership::a_stranger_cannot_release`, `renewal::a_stranger_cannot_renew`,
+///    `ownership::the_whole_owner_is_compared`.
 /// 6. An error says whether the request may have been applied ([`BackendErrorKind`]). If in doubt,
-///    report that it may have been.
+///    report that it may have been. Tests:
 ///    `outages::a_request_that_is_reported_as_not_applied_was_not_applied`,
-///    `errors::a_store_that_is_down_is_a_failure_and_never_busy`
+///    `errors::a_store_that_is_down_is_a_failure_and_never_busy`.
 /// 7. The future of a method may be dropped at any point. The outcome of the request is then
-///    unknown. `lifecycle::a_dropped_call_leaves_the_store_usable`
+///    unknown. Test: `lifecycle::a_dropped_call_leaves_the_store_usable`.
 /// 8. If the value at the key is not a lock (for example, it has another type), the result is
-///    [`BackendErrorKind::Conflict`], and never "busy". The value is not changed.
+///    [`BackendErrorKind::Conflict`], and never "busy". The value is not changed. Test:
 ///    `errors::a_value_that_is_not_a_lock_is_a_conflict`. If another program has written an entry
 ///    in the store's lock format, the lock is busy. The store's own tests check that, because no
 ///    conformance case knows that format.
@@ -107,14 +107,13 @@ pub mod threaded;
 /// A request may reach the store late. To stay safe in that case, lock-core and
 /// [`Quorum`](crate::Quorum) need only two guarantees from a backend:
 ///
-/// - The ttl of an entry starts at some instant between the call of the backend's method and the
-///   moment at which the request takes effect. That instant need not be the request's arrival at
-///   the store.
-/// - The result of a call covers every copy of the request that was sent. After the backend has
-///   reported "not applied", no copy may ever take effect. So if a backend resends a request that
-///   may have arrived, and the retry fails, the backend must report an unknown outcome. After the
-///   backend has confirmed a [`Renew::Exactly`], no late copy of that request may undo a later
-///   renewal, unless the backend declares [`Capabilities::resends`].
+/// - The ttl of an entry may start at any time from the call of the backend's method until the
+///   request takes effect. For example, it may start before the request reaches the store.
+/// - The result of a call must be true for every copy of the request that the backend sent. After
+///   the result "not applied", no copy may ever take effect. So if the first copy may have arrived
+///   and a retry fails, the backend must report an unknown outcome. After a successful
+///   [`Renew::Exactly`], no late copy of it may undo a later renewal. A backend that declares
+///   [`Capabilities::resends`] is exempt from this last rule.
 ///
 /// Clients may disagree on when an entry has expired, but no client may consider it expired before
 /// its ttl has passed. A client that still considers the entry valid may renew it, as long as no
@@ -130,29 +129,30 @@ pub mod threaded;
 /// holder of a lock. A lock is free when its last entry has expired or was released.
 ///
 /// 1. Each holder and each attempt has a limit, [`AcquireRequest::at_most`]. An attempt is granted
-///    only if the lock has fewer holders than the smallest of these limits.
+///    only if the lock has fewer holders than the smallest of these limits. Tests:
 ///    `shared::readers_hold_it_together_and_never_with_a_writer`,
 ///    `shared::concurrent_readers_and_writers_do_not_meet`,
-///    `counted::there_are_exactly_as_many_holders_as_allowed`, `counted::the_smallest_limit_counts`
-/// 2. Each entry has its own expiry. `shared::each_reader_has_its_own_ttl`,
-///    `counted::a_waiter_takes_the_place_of_a_holder_that_died`
+///    `counted::there_are_exactly_as_many_holders_as_allowed`,
+///    `counted::the_smallest_limit_counts`.
+/// 2. Each entry has its own expiry. Tests: `shared::each_reader_has_its_own_ttl`,
+///    `counted::a_waiter_takes_the_place_of_a_holder_that_died`.
 /// 3. A renewal, a release or a resent attempt affects only the entry of its owner. If that owner
 ///    has no entry and others hold the lock, renewals and releases return [`Ownership::Taken`].
-///    `shared::a_release_ends_one_reader`, `shared::a_repeated_attempt_adds_no_reader`
+///    Tests: `shared::a_release_ends_one_reader`, `shared::a_repeated_attempt_adds_no_reader`.
 /// 4. An attempt reserves fencing tokens only if the lock has no other holder. Otherwise its grant
-///    has the same tokens as the other holders.
-///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`
+///    has the same tokens as the other holders. Test:
+///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`.
 /// 5. With [`AcquireRequest::from`], the new owner replaces the owner in `from`, and inherits that
-///    owner's `at_most`. The other holders stay. `shared::a_ticket_moves_one_reader`
+///    owner's `at_most`. The other holders stay. Test: `shared::a_ticket_moves_one_reader`.
 /// 6. An inspection returns the holder with the entry that lasts longest, and the number of the
-///    others in [`Holder::others`]. `shared::an_inspection_counts_the_other_readers`
+///    others in [`Holder::others`]. Test: `shared::an_inspection_counts_the_other_readers`.
 /// 7. When the lock becomes free, it is granted to as many waiters as it has room for, and not only
-///    to the first waiter. `shared::readers_that_wait_get_the_lock_together`
+///    to the first waiter. Test: `shared::readers_that_wait_get_the_lock_together`.
 /// 8. With [`Capabilities::order`], an attempt is granted only if the lock also has room for all
 ///    waiters ahead of the caller in the store's queue. So readers cannot keep a writer waiting
-///    forever. `shared::a_waiting_writer_is_served_before_later_readers`
-/// 9. [`ForceRelease`](crate::backend::force::ForceRelease) removes all entries of the lock.
-///    `shared::force_ends_all_readers`
+///    forever. Test: `shared::a_waiting_writer_is_served_before_later_readers`.
+/// 9. [`ForceRelease`](crate::backend::force::ForceRelease) removes all entries of the lock. Test:
+///    `shared::force_ends_all_readers`.
 #[cfg_attr(feature = "mock", mockall::automock)]
 #[allow(
     unknown_or_malformed_diagnostic_attributes,
@@ -171,32 +171,33 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///
     /// 1. Grants the lock if there is no entry or the entry has expired. Otherwise returns busy,
     ///    and does not change the entry. With [`Capabilities::order`], the result is also busy
-    ///    while another waiter is ahead in the store's queue.
+    ///    while another waiter is ahead in the store's queue. Tests:
     ///    `exclusion::a_held_key_is_busy_for_everybody_else`, `expiry::an_entry_ends_by_itself`,
     ///    `exclusion::a_busy_answer_touches_nothing`. A busy response contains the holder's label,
     ///    the remaining time of its entry, and an upper bound of its fencing token if the store
-    ///    knows one. `lifecycle::a_busy_answer_names_the_holder`
+    ///    knows one. Test: `lifecycle::a_busy_answer_names_the_holder`.
     /// 2. Is idempotent for its owner. If the entry already belongs to this owner, the result is
     ///    the same grant, and the entry is not changed: a late copy of the request must not shorten
     ///    an entry that was extended since. A resent request asks for as many fencing tokens as the
-    ///    original. `lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing`,
-    ///    `faults::a_late_copy_shortens_nothing`
+    ///    original. Tests:
+    ///    `lifecycle::a_repeated_attempt_answers_the_same_grant_and_touches_nothing`,
+    ///    `faults::a_late_copy_shortens_nothing`.
     /// 3. If `request.from` is set (a hand-over), grants the lock only while `from` owns the entry,
     ///    and replaces the owner in the same step. Otherwise returns busy. The busy response is
     ///    empty ([`Busy::default`]) only if there is no entry. If an entry exists but nothing is
-    ///    known about it, set [`Busy::recheck`], so that the response is not empty.
+    ///    known about it, set [`Busy::recheck`], so that the response is not empty. Tests:
     ///    `hand_over::a_hand_over_replaces_the_owner_once`,
     ///    `hand_over::a_hand_over_from_a_stranger_is_refused`,
-    ///    `hand_over::a_hand_over_of_a_free_key_is_refused`
+    ///    `hand_over::a_hand_over_of_a_free_key_is_refused`.
     /// 4. If the store has fencing tokens, the grant reserves up to `request.tokens` numbers in the
     ///    same step. They are greater than all numbers that were reserved for this key before, even
-    ///    after a release, expiry or loss of data.
+    ///    after a release, expiry or loss of data. Tests:
     ///    `fencing::a_grant_has_at_least_one_token_and_no_more_than_requested`,
     ///    `fencing::tokens_rise_over_a_thousand_grants`, `fencing::tokens_rise_across_expiry`,
-    ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`
+    ///    `fencing::tokens_rise_across_eviction`, `outages::tokens_rise_across_a_restart`.
     /// 5. Waits for the holder no longer than [`AcquireRequest::park_for`]. After a busy response,
-    ///    the attempt must no longer be waiting in the store.
-    ///    `waiting::a_wait_of_zero_is_one_attempt`
+    ///    the attempt must no longer be waiting in the store. Test:
+    ///    `waiting::a_wait_of_zero_is_one_attempt`.
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError>;
 
     /// Renews a batch of entries, which may have one entry or thousands, in as few commands as the
@@ -204,16 +205,16 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///
     /// 1. Returns the results in the order of the requests. A missing result counts as an unknown
     ///    outcome. The same key may occur several times, for example with its current owner and
-    ///    with an earlier owner. `renewal::a_thousand_renewals_are_answered_in_order`
+    ///    with an earlier owner. Test: `renewal::a_thousand_renewals_are_answered_in_order`.
     /// 2. [`Renew::AtLeast`] never shortens the remaining time of an entry; [`Renew::Exactly`] sets
-    ///    it. `renewal::a_renewal_with_at_least_never_shortens_an_entry`,
-    ///    `renewal::a_renewal_with_exactly_can_shorten_an_entry`
-    /// 3. Never recreates an entry that has expired or was removed.
-    ///    `renewal::renewing_after_an_eviction_does_not_resurrect`
+    ///    it. Tests: `renewal::a_renewal_with_at_least_never_shortens_an_entry`,
+    ///    `renewal::a_renewal_with_exactly_can_shorten_an_entry`.
+    /// 3. Never recreates an entry that has expired or was removed. Test:
+    ///    `renewal::renewing_after_an_eviction_does_not_resurrect`.
     /// 4. A failure for one key does not affect the renewal of the others. If the keys are on
     ///    several servers, an unresponsive server does not affect the keys on the other servers:
-    ///    see [`RenewRequest::patience`].
-    ///    `renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed`
+    ///    see [`RenewRequest::patience`]. Test:
+    ///    `renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed`.
     async fn renew<'a>(
         &self,
         renewals: &'a [RenewRequest<'a>],
@@ -222,16 +223,16 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// Deletes the entry of `key` if `owner` owns it, and wakes waiters.
     ///
     /// 1. [`Ownership::Held`] means that the entry belonged to this owner and is deleted now.
-    ///    `ownership::a_release_frees_the_key`, `ownership::releasing_twice_is_harmless`,
-    ///    `ownership::a_late_release_leaves_the_next_holder_alone`
-    /// 2. If the store has wake-ups, all subscribers of the key are woken.
-    ///    `waiting::a_release_wakes_all_subscribers`
+    ///    Tests: `ownership::a_release_frees_the_key`, `ownership::releasing_twice_is_harmless`,
+    ///    `ownership::a_late_release_leaves_the_next_holder_alone`.
+    /// 2. If the store has wake-ups, all subscribers of the key are woken. Test:
+    ///    `waiting::a_release_wakes_all_subscribers`.
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError>;
 
     /// Returns the holder of `key`, or `None` if the lock is free. It changes nothing in the store.
-    /// If the store granted the entry, the result must contain the entry's remaining time.
-    /// `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
-    /// `expiry::every_entry_has_an_end`
+    /// The result must contain the entry's remaining time, unless another program wrote the entry.
+    /// Tests: `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
+    /// `expiry::every_entry_has_an_end`.
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
     /// Returns each holder of `key`, for [`Election::candidates`](crate::Election::candidates). It
@@ -244,8 +245,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
     }
 
-    /// The capabilities of this store. They never change.
-    /// `lifecycle::capabilities_never_change_and_match_the_behaviour`
+    /// The capabilities of this store. They never change. Test:
+    /// `lifecycle::capabilities_never_change_and_match_the_behaviour`.
     fn capabilities(&self) -> Capabilities;
 
     /// Returns the interface for subscribing to this store's wake-ups. The result is `Some` if and
@@ -253,7 +254,7 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     ///
     /// This method has no default implementation. With a default of `None`, a backend that wraps
     /// another backend could forget to forward the method, and every waiter would have to poll.
-    /// `lifecycle::capabilities_never_change_and_match_the_behaviour`
+    /// Test: `lifecycle::capabilities_never_change_and_match_the_behaviour`.
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>>;
 
     /// The address of the store, without secrets, or `None` (the default) if it is not known. A
@@ -284,8 +285,8 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
 pub trait Wakeups: Debug + Send + Sync {
     /// Subscribes to the wake-ups of `key`. If `place` is given, also subscribes to the wake-ups
     /// that are addressed to that place in the store's queue. Resolves when the subscription is
-    /// active, so that every later release causes a wake-up.
-    /// `waiting::a_release_wakes_all_subscribers`
+    /// active, so that every later release causes a wake-up. Test:
+    /// `waiting::a_release_wakes_all_subscribers`.
     async fn subscribe(
         &self,
         key: &LockKey,
@@ -296,18 +297,18 @@ pub trait Wakeups: Debug + Send + Sync {
     async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError>;
 }
 
-/// One subscription. Dropping it unsubscribes.
-/// `waiting::dropping_one_subscription_leaves_the_others`
+/// One subscription. Dropping it unsubscribes. Test:
+/// `waiting::dropping_one_subscription_leaves_the_others`.
 #[async_trait]
 pub trait Wakeup: Debug + Send {
     /// Resolves when the key may have become free. This is a hint: the waiter then sends an
     /// attempt.
     ///
-    /// 1. Resolves immediately if a wake-up arrived before the call.
-    ///    `waiting::a_release_between_subscribing_and_waiting_is_not_missed`
-    /// 2. Also resolves when a wake-up may have been missed, for example after a reconnect.
-    ///    `outages::a_subscription_outlives_cut_connections`
-    /// 3. Cancel safe: dropping the future does not lose a wake-up.
-    ///    `waiting::an_unfinished_wait_can_be_dropped`
+    /// 1. Resolves immediately if a wake-up arrived before the call. Test:
+    ///    `waiting::a_release_between_subscribing_and_waiting_is_not_missed`.
+    /// 2. Also resolves when a wake-up may have been missed, for example after a reconnect. Test:
+    ///    `outages::a_subscription_outlives_cut_connections`.
+    /// 3. Cancel safe: dropping the future does not lose a wake-up. Test:
+    ///    `waiting::an_unfinished_wait_can_be_dropped`.
     async fn notified(&mut self);
 }
