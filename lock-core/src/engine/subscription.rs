@@ -32,11 +32,11 @@ pub(crate) struct StoreSession {
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
-    /// How long the queue head waited, before its latest attempt, for a permit of the semaphore
-    /// that limits concurrent requests to a slow store.
+    /// How long flow control (`client/window.rs`) delayed the queue head's latest attempt because
+    /// the store was slow.
     pub(crate) queued: Duration,
-    /// How long the store may hold back its response to the next attempt, while it waits for the
-    /// lock to become free. Set only after a wake-up.
+    /// How long the store may delay its response to the next attempt, while it waits for the lock
+    /// to become free. It is `None` unless that attempt follows a wake-up.
     pub(crate) park_for: Option<Duration>,
 }
 
@@ -83,9 +83,9 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
-    /// Counts this place as open, so that a shutdown waits until it is removed from the store.
-    /// `drop` counts the removal request as in flight before this field is dropped. So a shutdown
-    /// always sees either the open place or the request, and cannot finish between the two.
+    /// Makes a shutdown wait while the waiter has its place in the store's queue. The guard's
+    /// `Drop` counts the request that removes the place as in flight before this field is dropped.
+    /// So the shutdown waits for that request too.
     _counted: Call<Arc<InFlight>>,
 }
 
@@ -93,11 +93,12 @@ impl StoreSession {
     /// How long the store must keep the waiter's place in its queue after an attempt. The time must
     /// be long enough for the waiter's next attempt to arrive.
     ///
-    /// The result allows one second for the delay between attempts. It adds twice the time that the
-    /// last attempt took, including any wait for a permit to send it to a slow store, because the
-    /// next attempt may take longer. The result is clamped to between 3 and 30 s. The upper limit
-    /// exists because the place of a frozen waiter blocks the waiters behind it until the store
-    /// removes that place.
+    /// The result is 1 s for the delay between attempts, plus twice the duration of the last
+    /// attempt, in case the next one is slower. That duration includes any time that flow control
+    /// held the attempt back.
+    ///
+    /// The result is clamped to between 3 and 30 s. The upper limit bounds how long a frozen waiter
+    /// can block the waiters behind it.
     pub(crate) fn max_silence(&self) -> Duration {
         let travel = self
             .round_trip
@@ -119,8 +120,9 @@ impl StoreSession {
     ) {
         match (self.place.as_mut(), returned) {
             (Some(kept), Some(place)) if kept.place == place => {
-                // Use the current runtime to remove the place later, because this head may have
-                // inherited the place from a waiter on another runtime.
+                // Dropping `kept` spawns a task that leaves the store's queue. Make that task run
+                // on this waiter's runtime, because `kept` may come from a previous queue head on
+                // another runtime.
                 kept.runtime = runtime.clone();
             }
             (_, Some(place)) => {
@@ -138,9 +140,10 @@ impl StoreSession {
         }
     }
 
-    /// Updates the session after a grant. When the store grants the lock, it removes the waiter's
-    /// place from its queue. A subscription that was made for that place could miss the wake-ups
-    /// for the next waiter's new place, so it is dropped.
+    /// Forgets the waiter's place in the store's queue, because the store removes that place when
+    /// it grants the lock. Also drops a subscription that is tied to that place or is still
+    /// pending. The next queue head gets a different place, and could miss its wake-ups if it
+    /// inherited that subscription.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(

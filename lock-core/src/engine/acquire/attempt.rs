@@ -49,9 +49,9 @@ pub(super) struct FailedAttempt {
     pub(super) latency: Duration,
     /// The time after which the store advises to try again.
     pub(super) recheck: Option<Duration>,
-    /// Whether the store was already sending wake-ups to this waiter before this attempt. If so,
-    /// the waiter cannot have missed a release since the attempt, even if it subscribes only
-    /// afterwards. It can then skip the extra attempt that normally follows a new subscription.
+    /// Whether the backend was already collecting wake-ups for this waiter before the attempt. If
+    /// so, a later subscription also delivers the wake-ups since the attempt. The waiter then
+    /// cannot miss a release, and need not retry immediately after it subscribes.
     pub(super) listening: bool,
     /// Resolves when the release of the entry that this attempt may have created has got a response
     /// or has failed. `None` if the attempt cannot have created an entry.
@@ -81,7 +81,8 @@ struct PendingAttempt {
 
 impl Acquirer<'_> {
     /// Sends one attempt with a new owner. If the lock is granted, the holder's deadline is
-    /// computed from `now`. So `now` may be in the past, but must not be in the future.
+    /// computed from `now`. `now` must not be in the future, because the deadline could then be
+    /// later than the entry's expiry.
     ///
     /// If a grant arrives so late that less than `min_validity` is left until its deadline, its
     /// entry is released. An attempt with an unknown outcome is also followed by a release, because
@@ -129,10 +130,12 @@ impl Acquirer<'_> {
 
     /// Returns the timeout of an attempt.
     ///
-    /// While the store is slow, a caller that retries gets a longer timeout (`Timeouts::extended`),
-    /// but at most the rest of its wait plus one operation timeout. The queue head announces the
-    /// longer timeout to its wait queue, so that the other waiters do not mistake it for stalled
-    /// and replace it.
+    /// The timeout is normally one operation timeout. While the store is slow, a caller that
+    /// retries gets a longer one. The attempt may still exceed the caller's time limit for
+    /// acquiring the lock by at most one operation timeout.
+    ///
+    /// If the caller is the queue head, it records the longer timeout in its wait queue. Otherwise,
+    /// the other waiters would consider it stalled and replace it.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,

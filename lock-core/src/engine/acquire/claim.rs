@@ -15,34 +15,37 @@
 //! A claim only asks other processes to delay their attempts. Mutual exclusion does not depend on
 //! claims.
 //!
-//! Redis, PostgreSQL, MySQL and etcd have queues, but a waiter that gets no wake-ups does not join
-//! the store's queue. So even on these stores, such a waiter creates a claim entry to ask other
-//! processes to let it acquire the lock next.
+//! Redis, PostgreSQL, MySQL and etcd keep their own queue of waiters, which prevents starvation.
+//! But a waiter joins that queue only if it receives wake-ups. A waiter that only polls still
+//! relies on a claim, a helper entry that asks other processes to let it acquire the lock next.
 //!
 //! # How long a waiter waits
 //!
 //! Suppose that one other process acquires the lock in a loop, and that a round trip takes at most
-//! 800 ms. The waiter then gets the lock within 4 s, plus twice the time for which the other
-//! process holds the lock, plus six round trips. If the other process has a latency above 30 ms,
-//! the wait can be longer: that process checks for claims less often than once a second, but at
-//! least every 10 s.
+//! 800 ms. The waiter then gets the lock within `4 s + 2 * hold time + 6 * round trip`. The hold
+//! time is how long the other process holds the lock each time.
 //!
-//! While other processes yield to a waiter's claim, the lock stays unused until that waiter's next
-//! attempt. So each claim can delay the other processes by a second, or by 3 s if its waiter has
-//! died. If several waiters want to make a claim, they get the lock in no particular order.
+//! The wait can be longer if the other process has a latency above 30 ms. Its interval between
+//! checks for claims then grows from 1 s to at most 10 s.
+//!
+//! A claim to get the lock next has a cost: the other processes hold back, so the lock stays unused
+//! until the next attempt of the waiter that made the claim. This can take a second. If that waiter
+//! has died, its claim expires within 3 s. Several waiters that want to make a claim get the lock
+//! in no particular order.
 //!
 //! # When a claim does not help
 //!
-//! - Both the waiter and the process that keeps acquiring the lock must call `acquire` on an
-//!   exclusive lock. `try_acquire`, other libraries, and a caller that has reached its time limit
-//!   ignore a waiter's claim to get the lock next. A caller with limited retries yields to a claim
-//!   for only one retry delay.
-//! - A process checks for claims only after it has held the lock twice. So a stream of short-lived
-//!   processes can starve the waiter. This does not apply to processes in the queues of MySQL and
-//!   etcd, whose backends check for claims themselves.
-//! - A waiter makes no claim if it polls less than once a second, or if its key and prefix together
-//!   exceed 495 bytes. It also makes no claim if the store reports neither an `id` nor a fencing
-//!   token in [`Holder`], because the waiter then cannot see that the holder changes.
+//! - Claims to get the lock next work only between callers of `acquire` on an exclusive lock.
+//!   `try_acquire` and other libraries ignore them.
+//! - A caller stops yielding to a claim when it reaches its time limit. A caller with limited
+//!   retries yields for only one retry delay.
+//! - A process checks for claims only after it has held the lock twice, so a stream of short-lived
+//!   processes can starve a waiter. The exception is a process that waits in the store's queue on
+//!   MySQL or etcd, because these backends check for claims themselves.
+//! - A waiter makes no claim if it gets no wake-ups and its retry delay can exceed one second, or
+//!   if the lock's key, including the prefix, exceeds 495 bytes.
+//! - A waiter makes a claim only after it has seen the holder change. It cannot see that if the
+//!   store reports neither an `id` nor a fencing token in [`Holder`].
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -73,16 +76,17 @@ use crate::types::owner::Owner;
 const TTL: Duration = Duration::from_secs(3);
 
 /// The longest delay between two requests that create or renew a waiter's claim (the entry that
-/// asks for the lock next). Each delay is a random 50 to 100 % of this value. So the request rate
-/// barely depends on latency, and competing waiters have a similar chance to create the next claim.
+/// asks for the lock next). Each delay is a random 50 to 100 % of this value. A waiter with low
+/// latency therefore sends these requests about as often as one with high latency, and both have a
+/// similar chance to create the next claim.
 const MAX_REQUEST_INTERVAL: Duration = Duration::from_millis(750);
 
 /// The longest retry delay of a waiter that has a claim (an entry that asks for the lock next). The
 /// claim is renewed only after an attempt, so it could expire during a much longer delay.
 pub(super) const MAX_CLAIMANT_PAUSE: Duration = Duration::from_secs(1);
 
-/// The longest polling interval of a process that waits for another waiter's claim (its request to
-/// get the lock next) to be released or to expire.
+/// The longest delay between two checks of whether another waiter's claim still exists. A claim is
+/// an entry that asks for the lock next.
 const MAX_CHECK_PAUSE: Duration = Duration::from_millis(100);
 
 /// Identifies a grant by the holder's id and its fencing token, so that a waiter can see that the
@@ -97,8 +101,10 @@ fn grant_id(holder: &Holder) -> GrantId {
 /// this waiter acquire the lock next. Dropping this value releases the claim.
 #[derive(Default)]
 pub(super) struct Claimant {
-    /// The grant that the last busy response reported, and the earliest time at which the waiter
-    /// may send its next request to create or renew its claim.
+    /// Two values, which are set after the first busy response:
+    ///
+    /// - The ID of the last grant that the waiter saw, to detect that the holder has changed.
+    /// - The earliest time for the next request that creates or renews the waiter's claim.
     seen: Option<(GrantId, Deadline)>,
     /// When the waiter last saw that the store has granted the lock to another caller.
     overtaken_at: Option<Moment>,
@@ -107,10 +113,12 @@ pub(super) struct Claimant {
 }
 
 impl Claimant {
-    /// Records that `holder` has the lock, and returns whether the waiter was overtaken, which
-    /// means that the holder has changed during the wait. For an overtaken waiter, this also
-    /// periodically makes a background task create or renew a claim, which asks other processes to
-    /// yield the lock.
+    /// Records that an attempt found the lock held by `holder`. Returns whether the waiter was
+    /// *overtaken*: the lock went to another caller during the wait.
+    ///
+    /// An overtaken waiter asks other processes to let it go next, with a helper entry called a
+    /// *claim*. When the claim is due to be created or renewed, this method tells a background task
+    /// to do so.
     pub(super) fn record_busy(&mut self, acquirer: &Acquirer<'_>, holder: &Holder) -> bool {
         let grant = grant_id(holder);
         let now = Moment::now();
@@ -171,15 +179,17 @@ impl ClaimTask {
         self.call.get()
     }
 
-    /// Waits until the waiter tells this task to send another request. Returns `false` if the
-    /// waiter has stopped waiting for the lock, or if a shutdown has begun.
+    /// Waits until the waiter tells this background task to create or renew the waiter's claim (the
+    /// entry that asks for the lock next). Returns `false` if the waiter no longer needs the claim,
+    /// or if a shutdown has begun.
     async fn next_message(&self, waiter: &mut watch::Receiver<()>) -> bool {
         let message = self.store().unless_closed(pin!(waiter.changed())).await;
         matches!(message, Some(Ok(())))
     }
 
-    /// Tries once to create the claim entry. On success, renews the entry after each message from
-    /// `waiter`, until a renewal fails or the waiter stops waiting for the lock.
+    /// Tries once to create a claim: an entry that asks other processes to let this waiter acquire
+    /// the lock next. If that succeeds, renews the claim each time the `waiter` channel signals.
+    /// Returns when a renewal fails, the waiter stops waiting for the lock, or a shutdown begins.
     async fn claim(&self, waiter: &mut watch::Receiver<()>) {
         let Ok(owner) = Owner::fresh(None) else {
             return;
@@ -263,8 +273,8 @@ impl Acquirer<'_> {
     async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
         let store = Arc::clone(&self.context.store);
         let key = key.clone();
-        // This read counts as part of the attempt that follows it. So send it without waiting for a
-        // permit of the semaphore that limits concurrent requests to the store.
+        // Read the entry without waiting for the limit on concurrent requests to the store, because
+        // the read counts as part of the attempt that follows it.
         let timeouts = self.resolved.timeouts();
         let budget = store
             .admit_read(timeouts, timeouts.usual, Duration::ZERO)

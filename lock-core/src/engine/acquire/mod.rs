@@ -292,9 +292,8 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // Check this caller's hand-off limits (`LocalHandoff`) if it got the lease in place of
-            // a waiter that did not accept it. The previous holder has checked only the limits of
-            // that other waiter.
+            // The previous holder checked the hand-off limits (`LocalHandoff`) only for the waiter
+            // that it chose. If this task has replaced that waiter, check this task's limits now.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -303,8 +302,9 @@ impl<'a> Acquirer<'a> {
             lease.accept(&self.schedule, self.key, self.resolved, self.linger(), now)
         });
         let Some((call, lease)) = accepted else {
-            // `requeue` drops `head`, which gives up the lease. The lease is then offered to
-            // another waiter, or released.
+            // This caller cannot use the lease that was handed off, so it returns to the wait
+            // queue. Dropping `head` in `requeue` offers the lease to another waiter, or releases
+            // it if no waiter can take it.
             return Ok(Handoff::Requeued(head.requeue(timeout, requirements)));
         };
         head.lease = None;
@@ -339,9 +339,9 @@ impl<'a> Acquirer<'a> {
     /// How long this caller's lease may *linger* if the lock is contended: keep its entry after the
     /// guard is released, so that the next caller in this process can get a hand-off.
     fn linger(&self) -> Duration {
-        // Allow a released lease to keep its entry for a later hand-off only if the backend works
-        // on any tokio runtime. With other backends, the entry could not be released once the
-        // holder's runtime has shut down.
+        // A lease that keeps its entry after the guard is released must remove that entry later,
+        // possibly after the holder's tokio runtime has shut down. So allow this only if the
+        // backend works on any runtime.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()

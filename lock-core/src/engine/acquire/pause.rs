@@ -34,14 +34,15 @@ pub(super) enum WakeReason {
     TimeLimit,
     /// The delay that the retry policy asked for has passed.
     RetryDelay,
-    /// The holder's entry should have expired.
+    /// The holder's entry is due to expire, according to the remaining time in the last busy
+    /// response.
     Expiry,
     /// It is time for a periodic attempt, which is sent in case a wake-up was lost.
     Recheck,
 }
 
-/// The facts that can shorten or lengthen the delay before the next attempt, compared with the
-/// delay that the caller's options ask for.
+/// The inputs that can override a waiter's configured retry delay. For example, the waiter retries
+/// sooner if the holder's entry is about to expire.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Situation {
     /// The minimum delay after the store has rejected an attempt with a permanent error, such as a
@@ -54,7 +55,7 @@ pub(super) struct Situation {
     /// long.
     pub(super) has_claim: bool,
     pub(super) has_wakeups: bool,
-    /// The time after which the store advises to try again.
+    /// The delay before the next attempt that the store suggested in its busy response.
     pub(super) recheck: Option<Duration>,
     /// The time after which the holder's entry should have expired.
     pub(super) expiry: Option<Duration>,
@@ -63,9 +64,9 @@ pub(super) struct Situation {
 }
 
 impl Situation {
-    /// Returns the delay before the next attempt, and the event that ends it. `regular` is the
-    /// delay that the caller's options ask for, and `reason` is the event that ends that delay.
-    /// `Situation` can override both.
+    /// Returns the delay before the next attempt, and the reason for that delay. `regular` and
+    /// `reason` are the defaults, which come from the caller's options. The fields of `self` can
+    /// shorten or lengthen the delay.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

@@ -17,8 +17,8 @@ use crate::types::error::{BackendError, LockError};
 
 /// The result of entering the wait queue, for a caller that sends only one attempt.
 pub(super) enum Admission {
-    /// The caller is the queue head, and may send its attempt. If the lock is granted, the holder's
-    /// deadline is computed from the given time.
+    /// The caller is the queue head, and may send its attempt. The `Moment` is the start time of
+    /// the attempt. If the lock is granted, the holder's deadline is computed from it.
     Attempt(QueueHead, Moment),
     /// The caller needs no attempt, because the previous holder in this process has handed off its
     /// lease.
@@ -40,9 +40,13 @@ impl Acquirer<'_> {
         result.map_err(|failed| failed.failure.into_error(self.key))
     }
 
-    /// Makes the caller the queue head for a single attempt, or accepts a hand-off of a lease that
-    /// the previous holder kept after its release. If this process has a release of the lock in
-    /// flight, first waits for that release, for at most one operation timeout.
+    /// Prepares a caller that tries only once to acquire the lock. If this process is still
+    /// releasing the lock, the caller first waits for that release, for at most one operation
+    /// timeout.
+    ///
+    /// On success, the caller normally may send its attempt to the store. But if the previous
+    /// holder has kept its lease for a hand-off (`with_linger`), the caller may get that lease
+    /// instead.
     pub(super) async fn enter_once(&self, start: Moment) -> Result<Admission, AttemptFailure> {
         let mut now = start;
         let timeout = self.resolved.op_timeout();
@@ -71,10 +75,10 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Waits at most `limit` for the store to respond to the previous holder's release, because the
-    /// lock is busy until then. The previous holder may have postponed its release to allow a
-    /// hand-off (`with_linger`). If so, the caller's arrival in the wait queue ends the
-    /// postponement: the lease is either handed off to the caller or released.
+    /// Waits at most `limit` for another task of this process to finish releasing the lock.
+    ///
+    /// That task may have postponed its release to allow a hand-off (`with_linger`). In that case,
+    /// its lease is handed off to the caller now if possible, and is released otherwise.
     async fn enter_after_release(
         &self,
         start: Moment,
@@ -100,9 +104,9 @@ impl Acquirer<'_> {
             let left = limit.saturating_sub(start.until(&now));
             let offered = timer::timeout(left, pin!(waiter.offered())).await;
             if offered.is_none() && was_requeued {
-                // The caller could not use the lease that it was offered, and the store has not
-                // responded to the release of that lease in time. Nobody is known to hold the lock,
-                // so report a timeout and not a busy lock.
+                // Report a timeout rather than a busy lock, because nobody is known to hold the
+                // lock. The caller was only waiting for the release of a handed-off lease that it
+                // could not use, and the store did not respond in time.
                 let error = BackendError::no_answer("release", limit);
                 return Err(AttemptFailure::Error(LockError::from_backend(
                     self.key, error,

@@ -77,8 +77,9 @@ impl<'a> Sleeper<'a> {
         }
     }
 
-    /// Ends the wait, and returns the queue head. If the head had to get a permit to send a request
-    /// to a slow store, also returns that permit for use by the next attempt.
+    /// Ends the sleep between two attempts, and gives the `QueueHead` back to the caller. Also
+    /// returns the permit to send a request to a slow store, if one was acquired during the sleep.
+    /// The next attempt uses that permit.
     pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
         (self.head, self.permit)
     }
@@ -97,10 +98,12 @@ impl<'a> Sleeper<'a> {
         timer::timeout(self.begin_request(), released).await;
     }
 
-    /// Subscribes to wake-ups, unless the waiter has already tried to subscribe for its current
-    /// place in the store's queue. Returns whether a new subscription is active. On a slow store,
-    /// subscribing first waits for a permit of the semaphore that limits concurrent requests. An
-    /// attempt that follows immediately reuses that permit.
+    /// Subscribes to wake-ups, and returns whether a new subscription is active. Does nothing if a
+    /// subscription is pending, has failed recently, or is already active for the waiter's current
+    /// place in the store's queue.
+    ///
+    /// A slow store gets a limited number of concurrent requests, so this method may first wait for
+    /// a permit. An attempt that follows immediately reuses that permit.
     pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
         if !self.store().has_wakeups() {
             return Ok(false);
@@ -146,9 +149,10 @@ impl<'a> Sleeper<'a> {
             // policy.
             Subscription::Failed(Moment::now())
         });
-        // If subscribing takes a long time, for example because the login of its connection hangs,
-        // it continues in a background task while the waiter polls the lock. On a slow store, the
-        // waiter keeps waiting for the subscription instead, because polling would add load.
+        // Limit how long the waiter waits for its subscription to wake-ups, because subscribing can
+        // hang, for example during a login. After the limit, subscribing continues in a background
+        // task, and the waiter polls the lock. There is no such limit if the last attempt was slow,
+        // because polling would add load to a slow store.
         let poll_after = if self.needs_permit {
             Duration::MAX
         } else {
@@ -163,13 +167,15 @@ impl<'a> Sleeper<'a> {
         Ok(self.has_wakeups())
     }
 
-    /// Sleeps for `pause`. If the last attempt was slow, then also waits for a permit of the
-    /// semaphore that limits concurrent requests. If `listens` is set, a wake-up ends both the
-    /// sleep and the wait for the permit, because the lock is probably free, and the store may be
-    /// reserving it for this waiter.
+    /// Sleeps for `pause`. If the last attempt was slow, the queue head then also waits for a
+    /// request permit, which limits concurrent requests to the store.
     ///
-    /// Returns whether there was a wake-up. `had_spurious_wakeup` says that the attempt after the
-    /// previous wake-up failed.
+    /// If `listens` is set, a wake-up ends all waiting early. The lock is then probably free, and
+    /// the store may be reserving it for this waiter.
+    ///
+    /// Returns whether a wake-up arrived. Set `had_spurious_wakeup` if the previous wake-up did not
+    /// lead to a grant. A new wake-up is then followed by a short delay, so that continuous
+    /// wake-ups cannot cause a busy loop.
     pub(super) async fn pause(
         &mut self,
         pause: Duration,
@@ -193,10 +199,12 @@ impl<'a> Sleeper<'a> {
         Ok(true)
     }
 
-    /// If the last attempt was slow, waits for a permit of the semaphore that limits concurrent
-    /// requests to the store. Returns whether a wake-up arrived before the permit. At the caller's
-    /// time limit, the queue head continues without a permit, because it always sends a last
-    /// attempt before it gives up.
+    /// Waits for a flow-control permit if the last attempt was slow. These permits limit the
+    /// concurrent requests to the store.
+    ///
+    /// The wait ends without a permit if a wake-up arrives. It also ends at the caller's time
+    /// limit, because the queue head always sends one last attempt before it gives up. Returns
+    /// `true` if a wake-up ended the wait.
     async fn wait_for_permit(&mut self, listens: bool) -> Result<bool, LockError> {
         if !self.needs_permit {
             return Ok(false);
@@ -221,8 +229,8 @@ impl<'a> Sleeper<'a> {
         Ok(is_woken)
     }
 
-    /// Waits at most `limit` for `future`, or for a wake-up if `listens` is set. Fails if a
-    /// shutdown begins.
+    /// Waits until `future` completes or `limit` has passed. If `listens` is set, a wake-up also
+    /// ends the wait. Fails if a shutdown begins.
     async fn sleep<F: Future + Unpin>(
         &mut self,
         limit: Duration,

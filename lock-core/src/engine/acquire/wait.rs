@@ -1,9 +1,9 @@
 //! Waiting between attempts: when to send the next one, and when to give up.
 //!
-//! A caller waits in the wait queue of its process until it becomes the head. After each failed
-//! attempt, the head computes a delay from the store's response and its retry policy, and
-//! `sleep.rs` does the waiting. A wake-up only shortens that delay, so a lost wake-up cannot keep a
-//! waiter from getting the lock.
+//! A caller waits in the wait queue of its process until it becomes the queue head. If the head's
+//! attempt is not granted, the head sleeps before it retries (see `sleep.rs`). The delay depends on
+//! the store's response and on the caller's retry policy. A wake-up only ends this sleep early, so
+//! a waiter still retries if a wake-up is lost.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -33,9 +33,9 @@ const RECHECK_JITTER: f64 = 0.25;
 /// The maximum delay between attempts when the holder's entry should already have expired.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Some stores declare a preferred polling interval. During a long wait, the waiter lengthens that
-/// interval to this fraction of the time waited so far. The interval stops growing when the wait
-/// has lasted one ttl.
+/// Slows down polling during a long wait, on a store that declares a preferred polling interval.
+/// The waiter sleeps for this fraction of the time that it has waited so far, or for the preferred
+/// interval if that is longer. The delay stops growing once the wait has lasted one ttl.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
 /// A wait counts as [short](WaitKind::Short) if the caller's time limit is at most this long. Each
@@ -120,10 +120,10 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // Normally, a waiter may replace a queue head that sleeps much longer than the waiter's own
-        // longest retry delay. Disable that rule if this waiter would poll at the store's preferred
-        // interval instead of its own delay. It would then sleep as long as the current head, so
-        // replacing the head would gain nothing.
+        // A waiter may replace a queue head that sleeps much longer than the waiter itself would.
+        // But if the store sets a polling interval, a waiter with the default retry policy would
+        // sleep just as long as the head. So such a waiter does not replace a head for sleeping too
+        // long.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -285,8 +285,9 @@ impl<'a> RetryLoop<'a> {
         Some((delay, WakeReason::RetryDelay))
     }
 
-    /// Updates the retry state after a delay. Every delay is followed by an attempt, even a delay
-    /// that ended at the caller's time limit, because the lock may have become free meanwhile.
+    /// Updates the retry state after the delay between two attempts. This never ends the wait: even
+    /// a caller that has reached its time limit makes one last attempt, because the lock may have
+    /// become free during the delay.
     fn end_pause(&mut self, woken: bool, reason: WakeReason) {
         self.had_spurious_wakeup = woken;
         match reason {
@@ -303,8 +304,8 @@ impl<'a> RetryLoop<'a> {
     /// and a busy response shows that the store works. Called only for an attempt that will be
     /// retried.
     fn report(&mut self, failure: &AttemptFailure) {
-        // Log an error only if the caller may wait for a long time. A caller with a short time
-        // limit soon gets the error as its result.
+        // Do not log the store's error if the caller has a short time limit, because that caller
+        // soon gets the error as its result.
         let is_long = self.acquirer.wait_kind() != WaitKind::Short;
         match failure {
             AttemptFailure::Error(error) if is_long => {
@@ -370,10 +371,13 @@ impl<'a> RetryLoop<'a> {
         self.next_retry
     }
 
-    /// Returns the polling interval that the store prefers, if it has one. A caller's own setting
-    /// takes precedence, so this returns `None` if the caller has configured the delay in question.
-    /// `reason` says which delay that is: the polling interval in case a wake-up is lost
-    /// (`Recheck`), or the retry delay.
+    /// Returns the delay between attempts if the store prefers its own polling interval to the
+    /// default one. Returns `None` if the store has no preference, or if the caller has configured
+    /// the delay.
+    ///
+    /// `reason` selects which of the caller's settings is checked. For `Recheck`, it is the
+    /// interval of the polls that detect a lost wake-up. For any other reason, it is the retry
+    /// delay.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

@@ -37,7 +37,8 @@ impl AbandonedAttempts {
         self.attempts().iter().any(|(_, known, _)| known == owner)
     }
 
-    /// Returns the owners of the attempts for `key` that this list remembers.
+    /// Returns the owners of the recorded attempts for `key`. These attempts got no response, so
+    /// the store may still apply them.
     #[cfg(feature = "calendar")]
     pub(crate) fn owners_of(&self, key: &LockKey) -> Vec<Owner> {
         let attempts = self.attempts();
@@ -50,8 +51,9 @@ impl AbandonedAttempts {
         self.attempts().retain(|(_, known, _)| known != owner);
     }
 
-    /// If `holder` is one of the attempts for `key` that this list remembers, removes that attempt
-    /// from the list and returns its owner.
+    /// Checks whether the holder's entry for `key` was created by an abandoned attempt: one that
+    /// got no response. If so, removes that attempt from the list of abandoned attempts, and
+    /// returns its owner.
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
         let wanted = holder.id?;
         let mut attempts = self.attempts();

@@ -69,10 +69,11 @@ pub(crate) struct StoreClient {
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
-    /// The releases in flight that `try_acquire` waits for, so that its attempt does not find the
-    /// lock still busy. A request that gives up a waiter's place in the store's queue counts as a
-    /// release too. A release that blocks this process's wait queue is not tracked here, because
-    /// callers wait for it in that queue.
+    /// The releases in flight. `try_acquire` waits for those of its lock, so that it does not find
+    /// the lock still busy. Requests that remove a waiter from the store's queue are tracked too.
+    ///
+    /// A release is not tracked if its lease stays at the front of this process's wait queue until
+    /// the store responds. Callers wait in that queue instead.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
@@ -169,8 +170,8 @@ impl StoreClient {
         self.backend_idle().await;
     }
 
-    /// Begins a shutdown: rejects new attempts from now on, and then runs `release_scheduled`,
-    /// which must release all leases that this client's callers hold.
+    /// Begins a shutdown. It first makes this client reject new attempts, and then calls
+    /// `release_scheduled`. That closure must release every lease that is held through this client.
     pub(crate) fn close(&self, release_scheduled: impl FnOnce()) {
         self.in_flight.close(release_scheduled);
     }

@@ -22,8 +22,8 @@ pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 pub(crate) struct Refusal {
     /// The time of the last error, if that error was permanent.
     since: Option<Moment>,
-    /// The total time for which the store had been rejecting the caller with permanent errors
-    /// before `since`. Periods with retryable errors, such as an outage, do not count.
+    /// How long the store has rejected the caller with permanent errors, in total, up to the most
+    /// recent error. Periods with retryable errors, such as an outage, do not count.
     before: Duration,
     backoff: Backoff,
 }

@@ -1,8 +1,8 @@
 //! The request path: the only code in the engine that calls the backend, or applies a timeout to a
 //! request.
 //!
-//! Requests take the following steps in [`StoreClient::send`]. A subscription to wake-ups does not
-//! go through `send`, and skips the first step.
+//! [`StoreClient::send`] takes each request through the steps below. A subscription to wake-ups
+//! does not use `send`: it takes the same steps, except that a shutdown does not wait for it.
 //!
 //! 1. The request counts as in flight, so that a shutdown waits for it.
 //! 2. The backend's future runs until it completes, or until the timeout of its [`Budget`].
@@ -66,9 +66,9 @@ impl Budget {
         }
     }
 
-    /// Tells the code that opens connections how long a renewal of this lock may take. That code
-    /// derives from it how long a login may hang before it starts a second login. So if this
-    /// request needs a new connection, it connects with the same timing as a renewal of the lock.
+    /// Attaches the lock's renewal timeout to the request. If the request needs a new connection,
+    /// the backend uses this timeout to decide when a connection attempt has hung and a second one
+    /// should start.
     pub(crate) const fn for_lock(mut self, timeouts: Timeouts) -> Self {
         self.caller.renewal_timeout = Some(timeouts.renewal);
         self
@@ -185,12 +185,13 @@ impl StoreClient {
         });
         let outcomes = match select(there, here).await {
             Either::Left((Ok(outcomes), _)) | Either::Right((outcomes, _)) => outcomes,
-            // The other runtime has shut down, so wait for the renewals that the current runtime
-            // sends.
+            // The runtime that was passed as `runtime` has shut down, and cancelled its copy of the
+            // renewals. Wait for the copy that the caller's runtime sends.
             Either::Left((Err(_), here)) => here.await,
         };
-        // Both runtimes may have sent each renewal. Even if one copy was not applied, the other
-        // copy may have been, so report an unknown outcome.
+        // Each renewal may have been sent twice: from `runtime` and from the caller's runtime. If
+        // one copy was not applied, the other may still have been. So report `NotApplied` as
+        // `Unknown`.
         let outcomes = outcomes.into_iter().map(|outcome| match outcome {
             Outcome::NotApplied(error) => {
                 Outcome::Unknown(error.with_kind(BackendErrorKind::Unknown))
@@ -219,9 +220,9 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Waits at most `time_to_spare` for a permit from the semaphore that limits concurrent
-    /// requests, and returns the `ReadBudget` that a read requires. If no permit is available in
-    /// time, the read is sent without a permit. The read's `timeout` starts after this wait.
+    /// Waits for a permit to send a read, because the number of concurrent requests is limited. If
+    /// no permit is available within `time_to_spare`, the read may proceed without one. Pass the
+    /// result to the method that sends the read. The read's `timeout` starts after this wait.
     pub(crate) async fn admit_read(
         &self,
         timeouts: Timeouts,

@@ -15,10 +15,11 @@
 //! one unresponsive server of a cluster does not slow down the callers whose keys are on healthy
 //! servers.
 //!
-//! A read waits for a permit whenever its caller can afford the delay, even if the store is fast.
-//! Many scheduled jobs start at the same time, and each job sends a dozen reads before it could
-//! notice that the store is slow. Without permits, these reads could overload the store. Each write
-//! of a job follows a read, so limiting the reads also limits the writes.
+//! Requests that read a lock's state are an exception: they wait for a permit even if the store is
+//! fast, for as long as their caller has time to spare. The reason is that many scheduled jobs can
+//! start at the same time. Each job sends a dozen reads before it could notice that the store is
+//! slow, which could overload the store. A job reads before each write, so this also limits its
+//! writes.
 //!
 //! # The number of permits
 //!
@@ -31,8 +32,9 @@
 //! - The number of permits shrinks by one after each response that is clearly slower than the
 //!   fastest response, and after each failure.
 //!
-//! If cheap and expensive requests are mixed, the slower responses to the expensive requests look
-//! like overload. The number of permits then stays small, which errs on the safe side.
+//! Some kinds of request take longer than others even on an idle store, and the semaphore mistakes
+//! their latency for overload. A mix of fast and slow kinds therefore keeps the number of permits
+//! small. This may delay callers, but does not overload the store.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -60,7 +62,8 @@ pub(super) struct Window {
 struct State {
     /// The total number of permits, including those in use.
     size: usize,
-    /// The lowest latency observed since the last time that no permit was in use.
+    /// The lowest request latency so far, which serves as the baseline for detecting an overloaded
+    /// store. It is reset when a caller finds the semaphore idle, with no permit in use.
     base_latency: Duration,
     /// How many permits have been given out so far. A caller that waits for a permit watches this
     /// number, to detect whether other callers are still getting permits.
@@ -75,10 +78,9 @@ pub(crate) struct RequestPermit(OwnedSemaphorePermit);
 /// `took` this long. The threshold is a quarter of the operation timeout, so that flow control
 /// takes effect before requests time out.
 ///
-/// The duration of the last request includes the time that it waited for its permit. While the
-/// permits limit the load, the store itself responds quickly. So without that waiting time, every
-/// request would look fast, and all callers would stop asking for permits and overload the store
-/// again.
+/// `took` includes the time that the request waited for its permit. That wait is the only sign of
+/// overload once flow control is active, because the store then responds quickly. If the wait were
+/// not counted, callers would stop asking for permits and overload the store again.
 pub(crate) fn needs_permit(took: Duration, timeouts: Timeouts) -> bool {
     took >= divide(timeouts.usual, 4)
 }
@@ -95,8 +97,9 @@ impl Window {
         }
     }
 
-    /// Waits for a permit to send a request. Returns `None` if the semaphore seems to be stuck: no
-    /// caller at all has received a permit for twice the request timeout of a slow store
+    /// Waits for a permit of the semaphore that limits concurrent requests to the store. Returns
+    /// `None` if the semaphore seems to be stuck, because no caller has received a permit for two
+    /// request timeouts. The timeout used here is the longer one for a slow store
     /// (`timeouts.extended`).
     ///
     /// A caller keeps a permit for at most two requests: a subscription and an attempt. So if no

@@ -20,14 +20,14 @@ const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_
 /// multiple of the round-trip time. A process with high latency therefore checks less often.
 const ROUND_TRIPS: u32 = 32;
 
-/// How many times this process must release a lock before it checks whether a waiter of another
-/// process has asked to acquire the lock next. A waiter asks only after it has seen the lock go to
-/// another caller during its wait. A process that has held the lock only once cannot be starving
-/// that waiter.
+/// How many times this process must release a lock before it starts to check for *claims*: requests
+/// of other processes to get the lock next. Claims prevent starvation, and a process that has held
+/// the lock only once cannot be starving a waiter.
 const MIN_RELEASES: u8 = 2;
 
-/// If this process has neither held nor waited for a lock for this long, the lock's `ClaimTimer`
-/// starts from the beginning instead of resuming.
+/// The periodic check for waiters of other processes has one timer per lock. The timer pauses while
+/// this process neither holds nor waits for the lock. After a pause of this length or more, it
+/// restarts instead of resuming.
 const MAX_GAP: Duration = Duration::from_secs(1);
 
 /// How many `ClaimTimer`s of removed wait queues are kept for later resumption. The limit applies
@@ -39,7 +39,8 @@ const MAX_STOPPED: usize = 8;
 #[derive(Clone, Copy)]
 pub(crate) struct ClaimTimer {
     due: Deadline,
-    /// How many times this process has released the lock at the store since the timer started.
+    /// How many times this process has released the lock at the store since this `ClaimTimer` was
+    /// created.
     releases: u8,
 }
 
@@ -60,8 +61,9 @@ impl ClaimTimer {
     }
 }
 
-/// The timers of the most recently removed wait queues, oldest first. Each timer says when to check
-/// whether a waiter of another process has asked to acquire the lock next.
+/// Timers that are saved when a lock's wait queue is removed, so that its next wait queue can
+/// resume them. Each timer says when to check whether a waiter of another process has asked to
+/// acquire the lock next. Only the most recent timers are kept, oldest first.
 ///
 /// The timers are kept because a single task that acquires a lock in a loop removes the wait queue
 /// with each release. If each acquisition started a new timer, the timer would never expire, and
@@ -70,8 +72,8 @@ impl ClaimTimer {
 pub(crate) struct StoppedTimers(VecDeque<StoppedTimer>);
 
 struct StoppedTimer {
-    /// The hash of the lock's key. A collision is harmless: one lock resumes the timer of another
-    /// lock, and checks for waiters of other processes earlier than necessary.
+    /// The hash of the lock's key. A collision is harmless: at worst, this process checks earlier
+    /// than necessary whether a waiter of another process has asked to get the lock next.
     key: u32,
     at: Moment,
     timer: ClaimTimer,

@@ -22,18 +22,19 @@ use crate::runtime::clock::Moment;
 /// attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// How long this process yields to other processes if it has just released the lock twice in quick
-/// succession. The first release may have woken a waiter of another process, which then found the
-/// lock busy. That waiter sleeps for a millisecond before it retries, and its timer may fire
-/// another millisecond late, so the usual pause would be too short.
+/// How long this process yields to other processes after it has released the lock twice in quick
+/// succession. This is longer than `PAUSE` because a waiter of another process may be asleep. If
+/// the first release woke that waiter and it found the lock busy, it sleeps for 1 to 2 ms before it
+/// retries.
 const LONG_PAUSE: Duration = Duration::from_millis(3);
 
-/// After this process has seen another holder, it assumes for this long that the other process
-/// wants the lock again.
+/// How long a lock counts as contended after this process has seen another process hold it. During
+/// this time, this process pauses more often to let other processes acquire the lock.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// If this process has not seen another holder recently, it may keep a lock this many times longer
-/// before it pauses to let other processes acquire the lock.
+/// A process normally keeps a lock for up to `LocalHandoff::within` before it pauses to let other
+/// processes acquire it. That limit is multiplied by this factor if the process has not seen
+/// another holder recently.
 const ALONE_FACTOR: u32 = 4;
 
 /// Tracks how long this process has had a lock since it last paused to let other processes acquire

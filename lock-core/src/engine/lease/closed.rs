@@ -25,14 +25,15 @@ use crate::types::released::Released;
 pub(crate) struct ClosedLease {
     _successor: Successor,
     call: InFlightCall<Arc<Lease>>,
-    /// Tracks the entry's deadline after the lease has ended for its holder. This is a copy of the
-    /// lease's state, so that later renewals cannot make the guard report the lock as held again.
+    /// Tracks the entry's deadline after the lease has ended. It is separate from the lease's own
+    /// deadline, which the guard reads. So renewing the entry cannot make the guard report the lock
+    /// as held again.
     validity: Validity,
     /// The time beyond which renewals never extend the entry.
     limit: Deadline,
-    /// The latest time at which the entry could expire, as known when the lease ended. The field
-    /// `validity` cannot tell this: it was copied just before the lease ended, so it misses a
-    /// renewal that started in between.
+    /// The latest time at which the entry could expire, as known when the lease ended. It is stored
+    /// separately from the `validity` field, which is copied slightly earlier and so may miss the
+    /// last renewal.
     latest_expiry: Deadline,
 }
 
@@ -41,8 +42,8 @@ impl Lease {
     /// release it later through the returned value. Fails if the lease has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
-        // Copy the lease's deadline and expiry before ending the lease, because ending it moves the
-        // deadline earlier.
+        // Ending the lease moves its deadline earlier, but the entry in the store stays valid. So
+        // copy `validity` first, to keep tracking how long the entry lasts.
         let mut validity = self.state().validity.handed_off();
         validity.lower_deadline(deadline);
         let ReleasePlan::Send {

@@ -42,9 +42,9 @@ pub(super) struct HandoffChain {
     /// hand-off.
     since: Moment,
     handoffs: u16,
-    /// How long a released lease may keep its entry while it waits for a local waiter. Each holder
-    /// since the grant has its own limit, and this is the shortest of them. It is in microseconds,
-    /// to keep a lease small.
+    /// How long a released lease may keep its entry in the store, so that a later caller in this
+    /// process can get a hand-off. Each holder's options set a limit, and this is the shortest
+    /// limit of all holders since the grant. It is in microseconds, to keep a lease small.
     linger: u32,
 }
 
@@ -142,15 +142,15 @@ impl Lease {
         self.state().is_checked = true;
     }
 
-    /// Ends the lease for its guard and offers it to the next waiter, in one step.
+    /// Offers the lease to the next waiter, and invalidates the current guard in the same atomic
+    /// step.
     fn hand_off(self: &Arc<Self>, now: Moment) -> bool {
         let after = {
             let mut state = self.state();
             if matches!(state.entry, EntryState::Offered | EntryState::Lingering) {
-                // An earlier call of `release` has already made the lease available for a hand-off.
-                // The future of that call was dropped, and now the guard is being dropped too.
-                // Report success, so that the caller does not release an entry that a waiter may
-                // still accept.
+                // The lease is already available for a hand-off. This happens if a call of
+                // `release` was cancelled, and the guard is now being dropped. Return `true`, or
+                // the caller would release the entry while a waiter can still accept the lease.
                 return true;
             }
             self.check_deadline(&mut state, now);
@@ -218,7 +218,8 @@ impl Lease {
         (next <= range.last()).then(|| Some(FencingRange::new(next, range.last())))
     }
 
-    /// Schedules the withdrawal of the offer, in case the waiter does not accept it in time.
+    /// Sets a timer that cancels the hand-off if the next waiter does not accept this lease in
+    /// time.
     fn schedule_offer_check(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment) {
         let after = OFFER_TIMEOUT.min(state.validity.remaining(now));
         let old = state.schedule_slot;
@@ -231,20 +232,20 @@ impl Lease {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
-        // The offer cannot be withdrawn, because a waiter has already taken the lease out of the
-        // wait queue. If that waiter has not accepted the lease yet, set a timer to check the offer
-        // again. The timer also keeps the lease in the timer queue, where a shutdown looks for the
-        // leases to release.
+        // It is too late to withdraw the hand-off: a waiter has already taken the lease out of the
+        // wait queue. If that waiter has not accepted the lease yet, set a timer to check again.
+        // The timer also lets a shutdown find the lease and release it.
         let mut state = self.state();
         if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
         }
     }
 
-    /// Accepts an offered hand-off, and returns the lease for the new guard. The new lease uses the
-    /// waiter's `options`, and counts as held from `now`. After its release, it may keep its entry
-    /// for at most `linger`, in case another local waiter arrives. Returns `None` if the lease is
-    /// no longer offered, or has reached its deadline.
+    /// Accepts a hand-off, and returns a new lease with the waiter's `options`, held since `now`.
+    /// Returns `None` if this lease is no longer offered, or has reached its deadline.
+    ///
+    /// `linger` is how long the new lease may be kept after its guard is released, so that another
+    /// task of this process can get it by hand-off.
     ///
     /// The new lease is not renewed yet. The caller must start its renewals by passing the returned
     /// `InFlightCall` to [`activate`](Self::activate).
@@ -284,13 +285,13 @@ impl Lease {
         Some((call, lease))
     }
 
-    /// Whether a lease that was handed off has enough time left to go to the next holder without a
-    /// renewal.
+    /// Whether a lease received in a hand-off has enough time left for its new holder. If not, the
+    /// lease must be renewed first.
     ///
-    /// The next holder needs two thirds of the ttl, because an automatically renewed guard also
-    /// gets down to that just before a renewal. But if the next holder has disabled renewals, or
-    /// lets the entry expire instead of releasing it, that holder needs as much time as a new grant
-    /// would give it.
+    /// Normally, two thirds of the ttl are enough, because any automatically renewed guard has only
+    /// that much left just before a renewal. A holder needs as much time as a new grant would give
+    /// it in two cases: it has disabled renewals, or it lets the entry expire instead of releasing
+    /// it.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();

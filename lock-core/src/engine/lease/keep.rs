@@ -2,8 +2,8 @@
 //!
 //! The lock must stay busy until the period ends, although no process renews it. So one request
 //! sets the entry to expire at the end of the period. If that request is lost, the work may run
-//! again too early. The request therefore survives a dropped future and the shutdown of the
-//! runtime, and is retried until the deadline that the lease had when it ended.
+//! again too early. The request therefore continues even if the caller drops its future or the
+//! runtime shuts down. After a failure, it is retried until the holder's last deadline passes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,9 @@ use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 
-/// The state of the future that `keep_for` returns. Automatic renewals continue until the future is
-/// first polled. If the future is dropped without being polled, a background task sets the entry's
-/// expiry instead.
+/// The state of the future that `keep_for` returns. The first poll stops the automatic renewals,
+/// and starts the request that sets the entry's final expiry. If the future is dropped before its
+/// first poll, the same work is done in the background.
 struct KeepCall {
     lease: Arc<Lease>,
     period: Duration,
@@ -38,14 +38,15 @@ struct KeepEntry {
     call: InFlightCall<Arc<Lease>>,
     /// When the period given to `keep_for` ends, and the entry should expire.
     end: Deadline,
-    /// The time at which retries of a failed request stop. It is the deadline that the lease had
-    /// when it ended.
+    /// The lease's deadline at the time of the `keep_for` call. If the request that sets the
+    /// entry's expiry fails, it is retried until this deadline, and for at least one operation
+    /// timeout.
     last_try: Deadline,
 }
 
 impl Lease {
-    /// Ends the lease, and makes its entry expire `period` after the grant. After an error, the
-    /// entry expires with its ttl.
+    /// Ends the lease, and makes its entry expire `period` after the grant. If this call fails, the
+    /// entry is not released, and expires when its ttl runs out.
     pub(crate) fn keep_for(
         self: &Arc<Self>,
         period: Duration,
@@ -58,8 +59,9 @@ impl Lease {
         call.run()
     }
 
-    /// Ends the lease, and returns the background work that makes its entry expire `period` after
-    /// the grant. If that time has already passed, returns `None` and does not end the lease.
+    /// Ends the lease for `keep_for`, which keeps the lock busy until `period` has passed since the
+    /// grant. Returns a `KeepEntry`, which the caller runs to set the entry's expiry. If the period
+    /// is already over, returns `None` and does not end the lease.
     fn close_for(self: &Arc<Self>, period: Duration) -> Result<Option<KeepEntry>, LockError> {
         let time_left = self.check_held()?;
         let now = Moment::now();
@@ -82,27 +84,26 @@ impl Lease {
     }
 
     /// Asks the store to let the entry expire at the time `end`. Retries a failed request until the
-    /// time `last_try`.
+    /// time `last_try`, and for at least one operation timeout.
     async fn end_entry_at(
         self: &Arc<Self>,
         end: Deadline,
         last_try: Deadline,
     ) -> Result<(), LockError> {
-        // Wait for any renewal in flight, because the store could apply it after this request, and
-        // extend the entry. If that wait times out, continue anyway.
+        // A renewal in flight could reach the store after the new expiry is set, and make the entry
+        // last too long. So wait for that renewal first. If the wait times out, continue anyway.
         let timeout = self.renewal_timeout();
         let _permit = self.begin_update(self.options.renewal_class(timeout)).await;
-        // An earlier request that shortens the entry may still reach the store, and make the entry
-        // expire before `end`. In that case, report an unknown outcome even if this update
-        // succeeds.
+        // A previous request to shorten the entry may still be on its way to the store. If it
+        // arrives after this update, the entry may expire too early. So while such a request is
+        // possible, report an unknown outcome even if this update succeeds.
         let is_capped = self.state().validity.is_capped();
         let update = Update {
             end,
             how: Renew::Exactly,
             timeout,
-            // Retry for at least one operation timeout from now. The lease's old deadline, at which
-            // retries normally stop, may have passed while this task waited for the renewal in
-            // flight.
+            // Keep retrying a failed request for at least one operation timeout from now. This task
+            // may have used up the normal retry period while it waited for a renewal to finish.
             give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
             for_holder: false,
             is_merged: false,
@@ -127,9 +128,11 @@ impl KeepCall {
         loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
     }
 
-    /// Ends the lease, and returns the work that sets its entry's expiry. If the period given to
-    /// `keep_for` is already over, returns `None`, and the caller must release the lease. After an
-    /// error, the entry expires with its ttl.
+    /// Starts a `keep_for` call: ends the lease, and returns a job that makes the entry expire
+    /// `self.period` after the grant.
+    ///
+    /// Returns `None` if that time has already passed. The caller must then release the lease. If
+    /// this method fails, the entry is left to expire with its ttl.
     fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
         let entry = self.lease.close_for(self.period);
         self.has_begun = true;

@@ -1,6 +1,6 @@
-//! Lingering: if a lease is released while no task waits, it keeps its entry for a moment. A task
-//! that locks in a loop asks again right after its release, and can then get a hand-off. See
-//! `LocalHandoff::with_linger`.
+//! Lingering: if a lock is released while no task of this process waits for it, its entry stays in
+//! the store for a moment. A task that acquires the lock in a loop can then get it back by a
+//! hand-off, without a request to the store. See `LocalHandoff::with_linger`.
 //!
 //! The released guard becomes invalid immediately, but its lease stays available for a hand-off.
 //! During that time, the lease is not renewed. It still blocks the lock's wait queue, so the next
@@ -63,9 +63,9 @@ impl Lease {
         if state.entry != EntryState::Lingering {
             return;
         }
-        // Leave the lingering state while holding the mutex, so that only one of several concurrent
-        // callers offers or releases the lease. The released guard stays invalid, although the
-        // state is `Open` again.
+        // Change the state while holding the mutex, so that only one of several concurrent callers
+        // hands the lease off or releases its entry. Setting the state back to `Open` does not make
+        // the previous holder's guard valid again.
         state.entry = EntryState::Open;
         self.reschedule(&self.context.store.call(), || self.offer_or_release(state));
     }

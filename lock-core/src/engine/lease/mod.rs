@@ -294,8 +294,9 @@ impl Lease {
         // has just stopped them for lack of progress. Nothing would then restart the renewals.
         let now = Moment::now();
         if state.is_stuck(&self.options, now) {
-            // Renewals have stopped for lack of progress. Renew immediately, because the next
-            // scheduled renewal might come after the deadline.
+            // Automatic renewals were stopped because the holder reported no progress for too long.
+            // Now that it has reported progress, renew immediately: the next scheduled renewal
+            // might come after the deadline.
             self.schedule_at(&mut state, now, Duration::ZERO, Duration::ZERO);
         }
         match &mut state.last_progress {
@@ -340,9 +341,8 @@ impl Lease {
     /// Applies the outcome of a request to renew, extend or shorten the entry. The outcome may
     /// extend the deadline or end the lease. Returns the locked state.
     ///
-    /// `now` may be slightly in the past, so the lease may seem valid although its deadline has
-    /// just passed. That cannot revive a lease that was reported as lost, because every caller that
-    /// sees an expired deadline also ends the lease permanently.
+    /// The lease's deadline is checked against `now`, which may be slightly stale. This cannot make
+    /// a lost lease valid again: any task that sees the deadline pass ends the lease permanently.
     fn apply<'a>(
         &'a self,
         sent: Sent,

@@ -26,9 +26,9 @@ use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
-    /// The caller must send a release for the entry, which may otherwise last until
-    /// `latest_expiry`. `successor` blocks this process's next attempt for the lock, so the caller
-    /// must drop it once the store has responded.
+    /// The caller must send a release. Without one, the entry may last until `latest_expiry`. The
+    /// caller must keep `successor` until the store has responded, and then drop it. That value
+    /// holds back this process's next attempt for the lock.
     Send {
         /// When the lease was closed.
         now: Moment,
@@ -48,12 +48,12 @@ pub(super) enum ReleasePlan {
 /// keeps the value until the store has responded to the release, because an attempt that is sent
 /// before then would find the lock busy.
 pub(super) enum Successor {
-    /// Blocks the lock's wait queue. When this value is dropped, the next waiter becomes the queue
-    /// head.
+    /// Keeps the next waiter in the lock's wait queue from becoming the queue head until this value
+    /// is dropped.
     Queue { _position: HeadPosition },
-    /// Records that a release of the lock is in flight. Calls that try only once, like
-    /// `try_acquire`, wait for that release before they send their attempt. This variant is for a
-    /// lease that does not block a wait queue, such as the lease of a shared lock.
+    /// Marks the lock's release as in flight, so that calls like `try_acquire` wait for the release
+    /// before they send their single attempt. It is used for a lease that has no position in this
+    /// process's wait queue, such as the lease of a shared lock.
     Anyone { _pending: PendingRelease },
 }
 
@@ -117,16 +117,18 @@ impl Lease {
         }
     }
 
-    /// Hands the lease off to the next waiter, or releases the entry. Waits at most one operation
-    /// timeout for the response. Outside a runtime, it returns an error and releases the entry in
-    /// the background.
+    /// Gives up the lock. If a hand-off is possible, the lease goes to the next waiter of this
+    /// process. Otherwise this method releases the entry in the store, and waits at most one
+    /// operation timeout for the response. If it must send that release outside a runtime, it
+    /// returns an error and releases the entry in the background.
     pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
         if self.try_hand_off() {
-            // Yield so that the next holder can start, because the caller may keep computing
-            // without another await. Do not use tokio's `yield_now`, which resumes this task only
-            // when no other task is ready. By that time, every waiter could have had the lock, and
-            // the last waiter would have released it in the store. A caller that locks in a loop
-            // would then need a round trip to get the lock again, instead of a hand-off.
+            // Yield so that the next holder can start, even if the caller never awaits again.
+            //
+            // Do not use tokio's `yield_now`: it resumes this task only after all other ready
+            // tasks. The waiters could all finish in that time, and the last one would release the
+            // lock in the store. A caller that locks in a loop would then pay for a round trip
+            // instead of getting a hand-off.
             let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
@@ -216,10 +218,10 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// `successor` blocks the waiters of this process. The background task drops it when the first
-    /// release request has finished, which lets the next waiter send its attempt. The task also
-    /// keeps the lease alive until then. Otherwise the waiters would see that the lease no longer
-    /// exists, and stop waiting too early.
+    /// The `successor` argument keeps the waiters of this process from sending attempts. The
+    /// background task holds it until the first release request has finished. The task holds the
+    /// lease for the same time, because the waiters would treat a dropped lease as expired, and
+    /// send an attempt too early.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,

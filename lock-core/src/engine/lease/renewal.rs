@@ -35,8 +35,8 @@ use crate::telemetry;
 /// renewal interval, for a random `n`, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
-/// The lower bound of the renewal jitter, as a numerator over `PARTS`. A renewal is due after a
-/// random 95 to 100 % of the renewal interval.
+/// The shortest delay between two renewals is `MIN_PARTS / PARTS` of the renewal interval, which is
+/// 95 %.
 const MIN_PARTS: u32 = 973;
 
 /// How to send a renewal that is due: its timeout, and whether it may join a batch.
@@ -48,10 +48,11 @@ pub(super) struct RenewalPlan {
 }
 
 impl Lease {
-    /// Schedules the first renewal of a new lease. If the acquiring task is the queue `head`, the
-    /// lease takes its place at the front of the wait queue, so that the other waiters send no
-    /// attempts while the lock is held. `call` makes a shutdown wait for the attempt or the
-    /// hand-off that produced the lease.
+    /// Schedules the first renewal of a new lease.
+    ///
+    /// If the acquiring task is the queue head, the lease then blocks the wait queue, so that the
+    /// other waiters send no attempts while the lock is held. The `call` argument counts the
+    /// acquisition as in flight, so that a shutdown cannot finish before this method returns.
     pub(crate) fn activate(
         self: &Arc<Self>,
         call: &InFlightCall,
@@ -96,9 +97,9 @@ impl Lease {
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
     /// sent to join a batch.
     ///
-    /// `age` is the time since the request that set the entry's expiry was sent, and is subtracted
-    /// from the delay. For jitter, the renewal interval is multiplied by a random factor between
-    /// `min_parts/PARTS` and 1.
+    /// The result is the renewal interval, with jitter, minus `age`. The jitter is a random factor
+    /// between the fraction `min_parts / PARTS` and 1. `age` is the time that has passed since the
+    /// last request that set the entry's expiry was sent.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
         let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
@@ -217,17 +218,17 @@ impl Lease {
             return None;
         }
         state.is_updating = true;
-        // If the holder has extended the entry beyond the configured ttl, renew it for its whole
-        // remaining time. A renewal for the shorter ttl would not shorten the entry. But the lease
-        // computes the entry's expiry from its last confirmed request, so it would then expect the
-        // entry to expire too early.
+        // Request at least the entry's remaining time, which exceeds the configured ttl if the
+        // holder has extended the entry. The lease computes the entry's expiry from the last
+        // confirmed request. If that request asked for less, the entry would keep its time, but the
+        // lease would expect it to expire too early.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
         Some((sent, state.route, self.current_renewal_timeout(&state)))
     }
 
-    /// Applies the outcome of a renewal, and records `route` as the way to send the next renewal.
-    /// `now` may be slightly in the past.
+    /// Updates the lease with the outcome of a renewal. `route` says how to send the next renewal,
+    /// for example in a batch or alone. `now` need not be a fresh reading of the clock.
     ///
     /// Returns `true` if the renewal failed and took longer than the retry delay, so that the retry
     /// is already due. The caller must then include this lease in its next backend call.
@@ -244,11 +245,9 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Usually the lease's timer was already set for the next renewal when the current
-            // renewal became due. But if the lease's old deadline came before that next renewal,
-            // the timer was set to the deadline instead. In that case the next renewal must be
-            // scheduled now. Only a timer for a deadline is marked as `is_exact` (it must not fire
-            // early), so that flag shows which case applies.
+            // Schedule the next renewal, unless the lease's timer is already set for it, as is
+            // usual. The timer is set for the old deadline instead if that deadline came first.
+            // `is_exact` detects this case, because only a deadline's timer has that flag.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 // Leave a gap before the next renewal. If each response takes a whole renewal
                 // interval, back-to-back renewals would starve calls such as `extend`, which wait

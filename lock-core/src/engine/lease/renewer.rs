@@ -93,10 +93,9 @@ impl Scheduled for Lease {
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// Set only on a store that handles one call at a time (`merged_renewals`). On such a store,
-    /// renewals are grouped by their rounded timeout, and one task sends all renewals of a group.
-    /// This field is the rounded timeout of this task's group. If it is `None`, the task sends only
-    /// its initial batch and the retries of that batch.
+    /// The timeout class that this task serves: the task sends all renewals whose timeouts round up
+    /// to this value. It is set only if the store handles one call at a time (`merged_renewals`).
+    /// If it is `None`, the task sends only its initial batch and the retries of that batch.
     class: Option<Duration>,
     /// The renewals and other changes of an expiry that this task sends in its next backend call.
     queued: Vec<Queued>,
@@ -104,10 +103,12 @@ pub(super) struct Renewer {
 }
 
 impl Renewer {
-    /// Queues a change of the entry's expiry, to be sent with the next batch of renewals on a store
-    /// that handles one call at a time (`merged_renewals`). The caller must hold the lease's
-    /// `UpdatePermit`. The caller must also run on the same runtime as the timer task, because this
-    /// function may spawn the task that sends the batch.
+    /// Queues a change of the entry's expiry, to be sent with the next batch of renewals. This is
+    /// for stores that handle one call at a time (`merged_renewals`).
+    ///
+    /// The caller must hold the lease's `UpdatePermit`, which excludes concurrent changes of the
+    /// entry. Call this only on the runtime that runs the renewal timers, because it may spawn the
+    /// task that sends the batch.
     pub(super) fn queue_update(
         lease: &Arc<Lease>,
         update: Update,
@@ -120,9 +121,11 @@ impl Renewer {
         response
     }
 
-    /// Spawns a task that sends the `queued` requests. On a store that handles one call at a time,
-    /// `class` is the rounded timeout of these requests. If a task is already sending requests with
-    /// that timeout, the requests join that task's next call instead, and no task is spawned.
+    /// Sends the `queued` requests from a background task, which is usually a new one.
+    ///
+    /// A store that handles one call at a time gets only one task for each group of requests with a
+    /// similar timeout. `class` identifies that group. If the group already has a task, the
+    /// requests are added to that task's next call.
     fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
@@ -206,10 +209,12 @@ impl Renewer {
         self.store.losses.check();
     }
 
-    /// Records that the queued requests are sent `now`, and drops those that are no longer needed.
-    /// Returns the batch's timeout, and whether the batch must also be sent from the application's
-    /// runtime. That is necessary if the library's renewal thread seems to have no connection to
-    /// the store.
+    /// Marks the requests of the next batch as sent at the time `now`, and drops those that are no
+    /// longer needed. Returns two values:
+    ///
+    /// - Whether to send the batch from the application's runtime as well, because the library's
+    ///   renewal thread seems to have no connection to the store.
+    /// - The timeout of the batch.
     fn start_queued(&mut self, now: Moment) -> (bool, Duration) {
         let mut via_application = false;
         let mut longest = Duration::ZERO;
@@ -244,7 +249,7 @@ impl Renewer {
 /// application's runtime already has an open connection, so if this function returns `true`, the
 /// retry is sent from that runtime as well.
 ///
-/// The guess depends on how much of the `timeout` had passed when the renewal failed:
+/// The result depends on which fraction of its `timeout` the renewal took before it failed:
 ///
 /// - Less than a sixteenth: the request was rejected, so it did not wait for a connection.
 /// - A sixteenth or more, and the request was not applied: the connection is missing.

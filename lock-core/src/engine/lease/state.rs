@@ -44,16 +44,16 @@ pub(super) struct State {
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// The version number of the lock's wait queue at the time when this lease became its head. The
-    /// lease needs the number to unblock the queue when the lock is released. Zero if this lease
-    /// does not block the queue.
+    /// Identifies the lock's wait queue, which this lease blocks while the lock is held. The value
+    /// is the queue's version number from when the blocking began, and a release needs it to
+    /// unblock the queue. Zero if this lease does not block the queue.
     pub(super) queue_generation: u64,
 }
 
 /// The status of the next automatic renewal.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum NextRenewal {
-    /// The renewal is not due.
+    /// The next renewal is not due yet.
     Scheduled,
     /// The renewal is due, and waits for this lease's request in flight to finish.
     Blocked,
@@ -61,8 +61,9 @@ pub(super) enum NextRenewal {
     Queued,
 }
 
-/// How the next automatic renewal is sent. After a panic of the backend or a missing connection,
-/// the retry is sent in a different way than usual.
+/// How the next automatic renewal is sent. A renewal is normally part of a batch. A retry takes
+/// another route if the backend may have panicked, or if the renewal thread seems to have no
+/// connection to the store.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
     /// The renewal is sent in a batch, from the runtime that runs the renewal timers.
@@ -70,12 +71,14 @@ pub(super) enum Route {
     /// The renewal is sent in a backend call of its own, because the previous call may have
     /// panicked, and another lock in the same batch may have caused the panic.
     Alone,
-    /// The renewal is sent both from the library's renewal thread and from the application's
-    /// runtime, because the renewal thread seems to have no connection to the store yet.
+    /// The renewal is sent from the application's runtime as well as from the library's renewal
+    /// thread. The previous renewal failed, probably because that thread was still connecting to
+    /// the store. The application's runtime already has a connection.
     Application,
 }
 
-/// What this lease does with the store's entry.
+/// Whether this lease is still responsible for its entry in the store, and if so, why it keeps the
+/// entry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum EntryState {
     /// The lease is responsible for the entry: it renews the entry, and releases it at the end.
@@ -127,15 +130,16 @@ impl<'a> StateGuard<'a> {
         self.notify.is_due = true;
     }
 
-    /// Wakes the tasks that wait for an `UpdatePermit` to send their request for this lease.
+    /// Wakes the calls, such as `extend`, that are waiting for their turn to send a request. A
+    /// lease allows only one request at a time.
     pub(super) fn notify_updates(&mut self) {
         if std::mem::take(&mut self.update_awaited) {
             self.notify();
         }
     }
 
-    /// Records that no automatic renewal is due, and wakes the calls, such as `extend`, that were
-    /// waiting for the renewal to go first.
+    /// Records that no automatic renewal is waiting to be sent. Calls such as `extend` wait while a
+    /// renewal is due, so this also wakes them.
     pub(super) fn clear_renewal(&mut self) {
         self.renewal = NextRenewal::Scheduled;
         self.notify_updates();

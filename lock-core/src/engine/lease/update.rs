@@ -6,9 +6,9 @@
 //! the request until the store responds or a timeout expires.
 //!
 //! A store that declares `Capabilities::merged_renewals` handles one call at a time. On such a
-//! store, a holder's `extend` or `renew_for` is sent in the same call as the automatic renewals. A
-//! separate call for each request would fill the store's queue, and the renewals of all locks would
-//! time out in that queue.
+//! store, a holder's `extend` or `renew_for` is sent in the same call as the automatic renewals.
+//! Separate calls would pile up at the store, and the renewals of all locks would time out behind
+//! them.
 //!
 //! A request that changes an entry's expiry first waits for an [`UpdatePermit`], so that its lease
 //! has only one request in flight. The store could apply two concurrent requests in either order.
@@ -83,8 +83,9 @@ impl Lease {
         if entry.is_capped() && target > left {
             return Err(self.deadline_capped());
         }
-        // Use `Renew::Exactly` only to shorten the entry. While such a request may still reach the
-        // store, no renewal can extend the deadline: see the `validity` module.
+        // Use `Renew::Exactly` only to shorten the entry, because it has a cost: as long as the
+        // request may still reach the store, renewals cannot extend the deadline. The `validity`
+        // module explains why.
         let how = if target < left {
             // Move the deadline earlier now, without waiting for the task that sends the request.
             // The caller may drop this future before that task runs. The guard would then report
@@ -116,15 +117,18 @@ impl Lease {
         boxed(self.update_for_holder(permit, called, end, Renew::AtLeast)).await
     }
 
-    /// Changes the entry's expiry, and waits for the result until one operation timeout after
-    /// `called`. The request itself gets a full operation timeout, even if the caller stops waiting
-    /// earlier. If a request that shortens the entry were cancelled, the store could still apply it
-    /// at any time and undo a renewal, so renewals could no longer extend the deadline.
+    /// Changes the entry's expiry. The caller waits for the result for at most one operation
+    /// timeout, counted from the time `called`.
     ///
-    /// The request is sent by a spawned task, which runs on the library's renewal thread if that
-    /// thread renews the lease. A lease has only one request in flight at a time. So without the
-    /// task, a caller that stops polling, or blocks its runtime, would block all renewals of the
-    /// lease.
+    /// The request is not cancelled when the caller stops waiting, but gets a full operation
+    /// timeout of its own. Cancelling a request that shortens the entry would leave its outcome
+    /// unknown. The store could apply it after any later renewal, so renewals could no longer
+    /// extend the deadline.
+    ///
+    /// A spawned task sends the request, so that it finishes even if the caller stops polling. A
+    /// stalled request would block all renewals, because a lease has only one request in flight at
+    /// a time. If the library's renewal thread renews the lease, the task runs on that thread, so a
+    /// caller that blocks its own runtime cannot stall the request either.
     async fn update_for_holder(
         self: &Arc<Self>,
         permit: UpdatePermit,
@@ -135,9 +139,9 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // A request may join a batch of renewals only if its task runs on the same runtime as the
-        // timer task, which triggers the renewals. The reason is that joining may spawn the task
-        // that sends the batches, and that task must run on the timer task's runtime.
+        // Batches of renewals must be sent from the runtime of the timer task, which triggers the
+        // renewals. Adding a request to a batch may spawn the batch's sender on the current
+        // runtime. So batch this request only if it runs on the timer task's runtime.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
@@ -210,11 +214,10 @@ impl Lease {
             };
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
-            // If an earlier try had an unknown outcome, the store may have applied it, so report
-            // `Unknown` instead of the last error. If the entry is missing, report `Lost` only
-            // while the requested expiry is still in the future. After that time, a missing entry
-            // does not prove a loss: the earlier try may have succeeded, and the entry then expired
-            // as requested.
+            // If an earlier request in this loop had an unknown outcome, the store may have applied
+            // it. So report `Unknown` instead of the last error. The exception is `Lost` before
+            // `update.end`, the requested expiry. From that time on, a missing entry proves no
+            // loss, because it may have expired as requested.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -227,8 +230,8 @@ impl Lease {
         }
     }
 
-    /// Sends one request for `update`, either in a backend call of its own or with the next batch
-    /// of renewals.
+    /// Sends one request for `update`. If `update.is_merged` is set, the request is sent with the
+    /// next batch of renewals. Otherwise it gets a backend call of its own.
     async fn send_update_once(self: &Arc<Self>, update: &Update) -> Result<(), LockError> {
         if update.is_merged {
             let response = Renewer::queue_update(self, *update).await;
@@ -241,8 +244,9 @@ impl Lease {
         self.finish_update(update, sent, outcome, Moment::now())
     }
 
-    /// Records that a request to change the entry's expiry is sent `now`. The request's ttl is the
-    /// time until the requested expiry, `update.end`. Fails if the request must no longer be sent.
+    /// Prepares a request that changes the entry's expiry, and records `now` as the time at which
+    /// it is sent. Fails if the update has run out of time, or if the holder asked for the update
+    /// and the lease has ended since.
     pub(super) fn start_update(
         self: &Arc<Self>,
         update: &Update,
@@ -250,8 +254,9 @@ impl Lease {
     ) -> Result<Sent, LockError> {
         let mut state = self.state();
         self.check_deadline(&mut state, now);
-        // Check again that the lease has not ended. The update runs in its own task, so the caller
-        // may have stopped waiting and released the lease.
+        // Check again that the lease has not ended. A background task sends this request to change
+        // the entry's expiry, so the holder may have released the lease since it asked for the
+        // change.
         if let Some(reason) = state.ended.filter(|_| update.for_holder) {
             return Err(self.lost(reason));
         }
@@ -261,8 +266,8 @@ impl Lease {
         let ttl = if self.store().capabilities.any_ttl {
             update.end.left(&now).max(MIN_TTL)
         } else {
-            // This store can renew an entry only for the lock's configured ttl. So always ask for
-            // that ttl, even on a retry, when less time is left until `update.end`.
+            // This store can renew an entry only for the lock's configured ttl. So a retry asks for
+            // the full ttl too, although the entry then expires later than first requested.
             self.options.ttl()
         };
         let sent = state.validity.sending(now, ttl, update.how);

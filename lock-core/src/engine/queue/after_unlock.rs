@@ -36,8 +36,9 @@ impl<H> AfterUnlock<H> {
         }
     }
 
-    /// Returns an `AfterUnlock` that wakes `joining`: the readers and semaphore tasks that may now
-    /// send their attempts concurrently with the current queue heads.
+    /// Defers waking the tasks in `joining` until the wait queue's mutex is unlocked. These tasks
+    /// wait for a shared lock, and may now send their attempts concurrently with other such
+    /// waiters.
     pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
         Self {
             joining,

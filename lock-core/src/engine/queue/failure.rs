@@ -1,8 +1,8 @@
 //! The reason why an attempt failed, and its conversion into the error that the caller gets.
 //!
-//! Only the queue head talks to the store. Any other waiter that gives up reports the head's last
-//! failure, which may be old. So a failure records when the holder was seen, and the conversion
-//! into an error subtracts the time since then from the remaining time of the holder's entry.
+//! Only the queue head talks to the store, so any other waiter that gives up reports the head's
+//! last failure. That failure may be old. If it says how long the holder's entry has left, the
+//! error reports that duration minus the age of the failure.
 
 use std::time::Duration;
 

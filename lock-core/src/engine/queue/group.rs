@@ -12,11 +12,12 @@
 use super::heartbeat::Heartbeat;
 
 /// The initial limit on the readers or semaphore tasks of one queue that send attempts
-/// concurrently. Grants raise the limit, and a failed attempt resets it to this value.
+/// concurrently. Grants raise the limit, and a busy or failed attempt resets it to this value.
 const MIN_SIZE: usize = 32;
 
-/// The highest limit on the readers or semaphore tasks of one queue that send attempts
-/// concurrently. The limit reaches this value after many consecutive grants.
+/// The maximum number of readers or semaphore tasks in one wait queue that may send attempts
+/// concurrently. The actual limit starts at `MIN_SIZE`, and each consecutive grant raises it by
+/// one.
 const MAX_SIZE: usize = 1024;
 
 /// The readers or semaphore tasks that act as heads of one queue concurrently. For each member, the
@@ -57,10 +58,10 @@ impl HeadGroup {
     }
 }
 
-/// Returns how many readers or semaphore tasks of one queue may send attempts concurrently. The
-/// result never exceeds `at_most`, the number of concurrent holders that the joining waiter allows.
-/// `grants` counts the grants since the last failed attempt. Each grant raises the limit by one, so
-/// on a free lock the limit doubles with each round trip.
+/// Returns how many tasks of one wait queue may send attempts concurrently for a read lock or a
+/// semaphore. The limit grows with `grants`, the number of consecutive granted attempts, so on a
+/// free lock it doubles with each round trip. It never exceeds `at_most`, the maximum number of
+/// holders of the lock.
 pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
     let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
     limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))

@@ -35,8 +35,8 @@ pub(crate) struct QueueHead<H: Holding> {
     pub(crate) pause: Duration,
     /// Whether this head created the queue, and has not sent an attempt yet.
     is_new: bool,
-    /// Whether this head is one of a group of readers or semaphore tasks that send their attempts
-    /// concurrently.
+    /// Whether this task is a reader or waits for a semaphore. Several such tasks can be heads of
+    /// the same wait queue, so that they send their attempts concurrently.
     is_member: bool,
 }
 
@@ -64,8 +64,9 @@ impl<H: Holding> QueueHead<H> {
         Self {
             position: HeadPosition::new(queues, key, promotion.generation),
             rank,
-            // A reader or semaphore task does not keep the previous head's subscription and place
-            // in the store's queue, because that place was requested for an exclusive lock.
+            // The previous head's place in the store's queue was requested for an exclusive lock.
+            // So if the new head wants a read lock or a semaphore, drop that place and the
+            // subscription to wake-ups.
             session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
@@ -171,9 +172,11 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the queue has a next waiter, and that waiter's requirements for a hand-off satisfy
-    /// `predicate`. A queue that this head has just created rarely has a waiter, so the first call
-    /// on such a queue returns `false` without locking the queue's mutex.
+    /// Whether the wait queue has a next waiter whose hand-off requirements satisfy `predicate`.
+    /// Always `false` if this head is one of a group of readers or semaphore tasks.
+    ///
+    /// If this head created the queue, the first call assumes that there is no waiter yet and
+    /// returns `false`. This avoids locking the queue's mutex.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -197,15 +200,15 @@ impl<H: Holding> QueueHead<H> {
         requirements: HandoffRequirements,
     ) -> Entered<H> {
         let position = &self.position;
-        // `self` is dropped only after the task is back in the queue. The drop then lets the first
-        // waiter become the head.
+        // Rejoin the wait queue before this `QueueHead` is dropped. The drop makes the first waiter
+        // the new head, and that waiter may be this task.
         position
             .queues
             .reenter(&position.key, self.rank, timeout, requirements)
     }
 
-    /// Passes the subscription and the place in the store's queue to the next waiter, or drops them
-    /// if there is no waiter.
+    /// Passes this head's wake-up subscription and its place in the store's queue to the next
+    /// waiter of this process. Drops both if there is no such waiter.
     fn leave_session(&mut self) {
         let Some(session) = self.session.take() else {
             return;
@@ -221,11 +224,11 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Records in the queue that the store has granted the lock, and that `lease` now holds it.
-    /// Returns the queue's version number, which the lease needs to
-    /// [unblock](HeadPosition::restore) the queue when the lock is released. A reader or semaphore
-    /// task does not block the queue while it holds the lock. It leaves the queue instead, and the
-    /// result is zero.
+    /// Records in the wait queue that `lease` now holds the lock.
+    ///
+    /// An exclusive holder blocks the wait queue until it releases the lock. The result is the
+    /// queue's version number, which the lease needs to [unblock](HeadPosition::restore) the queue.
+    /// The holder of a read lock or a semaphore leaves the queue instead, and the result is zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -248,8 +251,9 @@ impl<H: Holding> QueueHead<H> {
         std::mem::take(&mut self.position.generation)
     }
 
-    /// Records a grant to a reader or semaphore task. The grant lets more such tasks send attempts
-    /// concurrently, and clears the queue's last failure, which is now outdated.
+    /// Records that the store has granted a shared lock (a read lock or a semaphore). Consecutive
+    /// grants raise the number of waiters that may send attempts concurrently. Also clears the last
+    /// failed attempt that the wait queue remembers, because it is now outdated.
     fn publish_grant(&self) {
         let mut shard = self.position.shard();
         let position = &self.position;
@@ -314,9 +318,9 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Converts this value into the queue's version number, and keeps the queue blocked. `restore`
-    /// can rebuild the value from that number. A lease stores only the number, which saves memory
-    /// because the lease already has the key and the wait queues.
+    /// Consumes this `HeadPosition` without letting the next waiter become the head, and returns
+    /// the wait queue's version number. A lease stores only this number, to save memory, and later
+    /// rebuilds the `HeadPosition` with `restore`.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }

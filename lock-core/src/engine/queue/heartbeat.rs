@@ -20,8 +20,9 @@ pub(super) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Returns the promise of a queue head that sends an attempt at `since`: the head runs again
-    /// when the attempt's `timeout` has passed, at the latest.
+    /// Creates the heartbeat of a queue head that sends an attempt at the time `since`. It tells
+    /// the other waiters that the head counts as stalled if its task has not run again within the
+    /// attempt's `timeout`.
     pub(super) fn attempt(since: Moment, timeout: Duration) -> Self {
         Self {
             since,

@@ -20,14 +20,15 @@
 //!                           └─── accepted ─── Offered ◀──────── yes ──────────┴─ no ─▶ (no queue)
 //! ```
 //!
-//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for the store to wake it. It publishes
-//!   a *heartbeat*: the time by which its task will run again.
-//! - *Held*: the head was granted the lock. In this process, a call that does not wait fails as
-//!   busy, without a request. A released lease may *linger* in this state: it briefly keeps its
-//!   entry, so that it can be handed off if a waiter arrives (`lease/linger.rs`).
-//! - *Offered*: the first waiter was woken to become the head. If the previous holder hands its
-//!   lease off, the waiter also gets that lease, and no request is sent.
-//! - *Sharing* replaces *Acquiring* for readers and semaphore tasks: several of them act as heads
+//! - *Acquiring*: the [`QueueHead`] sends attempts, or waits for a wake-up. It publishes a
+//!   *heartbeat*: the time by which its task will run again.
+//! - *Held*: the head was granted the lock. If another task of this process calls `try_acquire`, it
+//!   fails as busy without contacting the store. The queue may stay in this state briefly after a
+//!   release, so that the lease can be handed off if a waiter arrives. This is called *lingering*
+//!   (`lease/linger.rs`).
+//! - *Offered*: the first waiter was woken to become the head. In a hand-off, it also gets the
+//!   previous holder's lease, and sends no attempt.
+//! - *Sharing* replaces *Acquiring* for read locks and semaphores. Several waiters act as heads
 //!   concurrently, and each leaves the queue when it gets its grant. See `group.rs`.
 //!
 //! The *head position* is the permission to send attempts. A holder keeps the position until the
@@ -54,16 +55,17 @@
 //! [`OFFER_TIMEOUT`], and the waiters further back at least every [`MAX_POLL_INTERVAL`]. A waiter
 //! makes itself the head if it finds one of these tasks blocking the queue:
 //!
-//! - a head that has missed the time by which it promised to run again by more than
-//!   `OFFER_TIMEOUT`;
+//! - a queue head that is more than `OFFER_TIMEOUT` overdue (before each wait, a head announces
+//!   when it will run again);
 //! - a waiter that was woken to become the head, and has not done so within `OFFER_TIMEOUT`;
 //! - a holder whose deadline has passed, or whose release gets no response in time;
-//! - a head that gets no wake-ups, and sleeps for more than twice the longest retry delay of the
-//!   waiter that checks.
+//! - a head that gets no wake-ups and polls too slowly: it has slept for more than twice the
+//!   longest retry delay of the waiter that would replace it.
 //!
-//! The first waiter may replace a stalled task immediately. Every other waiter waits longer: one
-//! more `OFFER_TIMEOUT` for each doubling of the number of waiters ahead of it. So the waiters that
-//! are being polled keep their order.
+//! The first waiter may become the head as soon as it finds that a stalled task blocks the wait
+//! queue. Waiters further back wait longer, so that running waiters keep their order. The extra
+//! delay is one `OFFER_TIMEOUT` with 1 waiter ahead, two with 2 or 3 ahead, three with 4 to 7, and
+//! so on.
 //!
 //! A waiter that was overtaken because it was not polled is marked as *skipped*. All other waiters
 //! are *active*. A skipped waiter keeps its place in the queue, but until it is polled again, the
@@ -77,7 +79,8 @@
 //!
 //! # Fairness to other processes
 //!
-//! If the store keeps no queue, a head sometimes waits before its first attempt:
+//! Some stores do not queue the waiters of different processes. With such a store, the queue head
+//! delays its first attempt in two cases:
 //!
 //! - for a few milliseconds, so that other processes can get the lock: see
 //!   `fairness/hold_streak.rs`;
@@ -122,7 +125,7 @@ pub(crate) use waiter::{QueueCheck, QueuedWaiter};
 /// instead.
 pub(crate) const OFFER_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Every waiter checks the queue at least this often.
+/// The longest interval at which a waiter checks whether a stalled task is blocking its wait queue.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long `try_acquire` may reuse a busy response that the queue head has received. After that it
@@ -230,9 +233,9 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The caller is replacing a stalled waiter, which may have been offered a lease by
-                // hand-off. Release that lease. It must have expired, because this function has
-                // already returned a busy error if the lease is valid.
+                // The caller replaces a stalled waiter. If a lease was being handed off to that
+                // waiter, release it. The lease cannot be valid any more: a valid lease would have
+                // caused a busy error above.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -250,14 +253,16 @@ impl<H: Holding> WaitQueues<H> {
         }
     }
 
-    /// Checks whether a single attempt for a shared lock can succeed now. The caller does not have
-    /// to be the queue head to send such an attempt.
+    /// Checks that no task of this process blocks a shared lock on `key`. This check is for a
+    /// caller that makes one attempt and does not wait. That caller does not have to be the queue
+    /// head.
     ///
     /// # Errors
     ///
-    /// Fails if a task of this process holds the lock exclusively. It also fails while the release
-    /// of that exclusive lock is in flight, unless the release is overdue or other tasks are
-    /// waiting in the queue.
+    /// - `Busy` if a task of this process holds the lock exclusively.
+    /// - `Releasing` if such a task is about to release the lock or is releasing it, so the caller
+    ///   should wait for that release. This error is returned only if the wait queue has no waiters
+    ///   and the release is not overdue.
     pub(crate) fn check_shared(&self, key: &LockKey, now: Moment) -> Result<(), EnterError> {
         let (snapshot, has_waiters) = {
             let shard = self.shard(key);
@@ -276,8 +281,9 @@ impl<H: Holding> WaitQueues<H> {
         Ok(())
     }
 
-    /// Makes the caller the head if the lock has no queue yet, and a waiter otherwise. A head must
-    /// send its first attempt now, and finish it within `timeout`.
+    /// Adds the caller to the wait queue of `key`. If there is no such queue, creates it with the
+    /// caller as its head. The head must then send its first attempt immediately. If the head has
+    /// not run again shortly after `timeout`, a waiter may replace it.
     pub(crate) fn enter_or_enqueue(
         self: &Arc<Self>,
         key: &LockKey,
@@ -336,9 +342,11 @@ impl<H: Holding> WaitQueues<H> {
         Entered::Waiter(waiter)
     }
 
-    /// Whether a lease still holds the lock, and no waiter is in the lock's queue. `generation` is
-    /// the queue's version number that the lease remembers. If the result is `true`, the next
-    /// waiter to arrive calls [`Holding::waiter_arrived`].
+    /// Whether a lease still holds the lock `key`, and the lock's wait queue has no waiters. The
+    /// lease identifies itself by `generation`, the version of the wait queue that it remembers.
+    ///
+    /// If the result is `true`, the next waiter to arrive notifies the lease through
+    /// [`Holding::waiter_arrived`].
     pub(crate) fn is_held_without_waiters(&self, key: &LockKey, generation: u64) -> bool {
         let mut shard = self.shard(key);
         let queue = shard.current(key, generation);
@@ -349,10 +357,10 @@ impl<H: Holding> WaitQueues<H> {
     /// Offers `lease` to the next waiter as a hand-off. Returns `None`, and changes nothing, in
     /// these cases:
     ///
-    /// - `generation`, the version of the queue that the lease remembers, is outdated.
-    /// - The queue has no waiter, or only waiters that were skipped because they are not being
-    ///   polled.
-    /// - `accepts` rejects the next waiter's requirements.
+    /// - The wait queue's version number is no longer `generation`.
+    /// - There is no waiter. A waiter that was skipped because its future is not being polled does
+    ///   not count.
+    /// - `accepts` returns `false` for the next waiter.
     pub(crate) fn offer(
         &self,
         key: &LockKey,
@@ -375,8 +383,8 @@ impl<H: Holding> WaitQueues<H> {
         let Some(promotion) = promotion else {
             return false;
         };
-        // The next statement drops a `QueueHead` that contains the offered lease. That drop tells
-        // the lease that its hand-off has failed (`Holding::returned`).
+        // Create a `QueueHead` only to drop it: its destructor tells the offered lease that the
+        // hand-off has failed.
         drop(QueueHead::new(self, key, promotion.generation, promotion));
         true
     }
@@ -433,8 +441,8 @@ impl HandoffRequirements {
         self.at_most != 1
     }
 
-    /// Whether this waiter could later get a hand-off of the lease that the head is about to
-    /// request, for `owner` and with `options`.
+    /// Whether this waiter could later get a hand-off from the queue head, if the head's attempt is
+    /// granted. `options` and `owner` are those of the head's attempt.
     pub(crate) fn allow_handoff(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
         let is_released = options.guard() == GuardPolicy::Release;
         is_released && self.handoff.is_enabled() && self.match_lease(options, owner)

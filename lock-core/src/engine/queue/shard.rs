@@ -94,9 +94,10 @@ impl<H: Holding> Shard<H> {
         queue.filter(|queue| queue.generation == generation)
     }
 
-    /// Removes the head or the holder from the queue, and lets the next waiter become the head. If
-    /// there are no waiters, removes the queue. If `may_pause` is set and this process has had the
-    /// lock for a long time, the next head delays its first attempt in favour of other processes.
+    /// Lets the next waiter become the queue head, because the current head or holder is done. If
+    /// there are no waiters, removes the wait queue. If `may_pause` is set and this process has had
+    /// the lock for a long time, the next head delays its first attempt so that other processes can
+    /// get the lock.
     pub(super) fn leave_head(
         &mut self,
         key: &LockKey,
@@ -126,9 +127,10 @@ impl<H: Holding> Shard<H> {
         AfterUnlock::wake(queue.offer_position(next, now)).with_session(replaced)
     }
 
-    /// Whether the queue head must now check if a waiter of another process has asked to acquire
-    /// the lock next. `generation` is the queue's version number that the head remembers. Starts
-    /// the timer for these checks if it is not running yet.
+    /// Whether it is time for the queue head to check for a *claim*: another process's request to
+    /// get the lock next. Starts the timer for these checks if it is not running yet. Returns
+    /// `false` if the caller is no longer the head, which is the case if `generation` differs from
+    /// the wait queue's.
     pub(super) fn is_claim_check_due(
         &mut self,
         key: &LockKey,
@@ -143,8 +145,9 @@ impl<H: Holding> Shard<H> {
         })
     }
 
-    /// Removes the task with the arrival number `rank` from the group of readers or semaphore tasks
-    /// that act as queue heads. If it was the last member, the next waiter may become the head.
+    /// Removes one queue head, identified by its arrival number `rank`. The wait queue of a read
+    /// lock or a semaphore can have a group of several heads. When the last head leaves, the next
+    /// waiter may become the head.
     pub(super) fn leave_group(
         &mut self,
         key: &LockKey,
@@ -188,12 +191,15 @@ impl<H: Holding> Shard<H> {
         Removal::Done(after.with_waker(removed.and_then(|waiter| waiter.waker)))
     }
 
-    /// Makes the caller the queue head in place of a task that has been stalled for the time
-    /// `overdue`. `generation` is the version of the queue in which the caller saw that task.
-    /// `rank` is the caller's arrival number, or `None` if the caller is not a waiter in the queue.
+    /// Makes the caller the head of the wait queue, in place of a stalled task.
     ///
-    /// Returns `None` if the queue's head has changed in the meantime, or if waiters ahead of the
-    /// caller still have time to replace the stalled task.
+    /// - `generation` is the version number that the queue had when the caller noticed the stall.
+    /// - `overdue` is how long the task has been stalled.
+    /// - `rank` is the caller's arrival number, or `None` if the caller is not in the queue.
+    ///
+    /// Returns `None` if the queue head has changed in the meantime, or if `overdue` is still too
+    /// short. The required time grows with the number of waiters ahead of the caller, so that they
+    /// get the first chance to replace the stalled task.
     pub(super) fn overtake(
         &mut self,
         key: &LockKey,
@@ -207,8 +213,9 @@ impl<H: Holding> Shard<H> {
         let before = rank.unwrap_or(u64::MAX);
         let mut ahead = queue.waiters.active_before(before);
         if let QueueState::Offered(offer) = &queue.state {
-            // The stalled waiter, which was chosen as the next head but has not responded, does not
-            // count as being ahead of the caller.
+            // The stalled task is a waiter that has not accepted the offer to become the queue
+            // head. The caller need not give it time to replace itself, so do not count it among
+            // the waiters ahead of the caller.
             let counts = offer.rank < before && queue.waiters.is_active(offer.rank);
             ahead = ahead.saturating_sub(usize::from(counts));
         }
@@ -219,9 +226,13 @@ impl<H: Holding> Shard<H> {
         Some(queue.promote(next, rank, heartbeat))
     }
 
-    /// Makes the waiter with the arrival number `rank` a queue head, if it was chosen as the next
-    /// head or can join the readers or semaphore tasks that are heads now. If it must keep waiting,
-    /// stores `waker`, so that the waiter can be woken when it is chosen.
+    /// Makes the waiter with the arrival number `rank` a queue head in either of two cases:
+    ///
+    /// - The waiter was chosen as the next head.
+    /// - The current heads are a group of readers or semaphore tasks, and the waiter may join that
+    ///   group.
+    ///
+    /// If the waiter must keep waiting, this stores `waker` to wake it later.
     pub(super) fn accept_offer(
         &mut self,
         key: &LockKey,

@@ -21,8 +21,9 @@ pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
     pub(super) waiters_ahead: usize,
-    /// Whether the waiter that was chosen as the next head has failed to respond in time before,
-    /// because its future was not polled. If so, another waiter may replace it immediately.
+    /// Whether the waiter that was chosen as the next queue head is already known to be stalled: it
+    /// was skipped once, and its future has not been polled since. If so, another waiter may
+    /// replace it immediately.
     pub(super) offered_to_skipped: bool,
 }
 
@@ -37,7 +38,8 @@ enum Position<H> {
 /// Whether the task at the front of the queue has missed the time by which it had to make progress.
 #[derive(Clone, Copy)]
 pub(super) enum Lateness {
-    /// The task is late by this time, and the first waiter may replace it as the queue head.
+    /// The task at the front of the wait queue has stalled, so the first waiter may replace it. The
+    /// value is how long ago the task should have made progress.
     Overdue(Duration),
     /// The task has this much time left before it counts as stalled.
     DueIn(Duration),
@@ -79,9 +81,12 @@ impl<H: Holding> QueueSnapshot<H> {
         matches!(self.position, Position::Acquiring(_))
     }
 
-    /// Returns whether the task at the head of the wait queue has stalled, so that the next waiter
-    /// may replace it. `max_delay` is the caller's longest retry delay. A head that gets no
-    /// wake-ups also counts as stalled once it has slept for twice `max_delay`.
+    /// Returns whether the task at the front of the wait queue has stalled, so that the next waiter
+    /// may replace it. A task has stalled if it has missed the time by which it had to make
+    /// progress.
+    ///
+    /// `max_delay` is the caller's longest retry delay. A queue head that polls without wake-ups
+    /// may sleep for at most twice that delay before it counts as stalled.
     pub(super) fn lateness(&self, now: Moment, max_delay: Option<Duration>) -> Lateness {
         let (since, limit) = match &self.position {
             Position::Acquiring(None) => return Lateness::Overdue(Duration::MAX),

@@ -23,8 +23,9 @@ pub(super) struct WaitQueue<H> {
     pub(super) waiters: Waiters,
     /// Why the head's last attempt failed. `None` before the first response, and after a grant.
     pub(super) last_failure: Option<Box<AttemptFailure>>,
-    /// How long this process has had the lock. `None` until a holder releases the lock in the store
-    /// while the queue has waiters.
+    /// Tracks how long this process has had the lock, so that it can pause to let other processes
+    /// acquire it. Tracking starts with the first release that goes to the store while local
+    /// waiters are queued.
     streak: Option<Box<HoldStreak>>,
     /// When to check whether a waiter of another process has asked to acquire the lock next. The
     /// timer is `None` until a queue head first asks whether such a check is due.
@@ -49,16 +50,16 @@ pub(super) struct Offer<H> {
 /// The values that a task receives from the queue when it becomes the head.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
-    /// Whether the new head is one of a group of readers or semaphore tasks that send their
-    /// attempts concurrently.
+    /// Whether the task shares the role of queue head with a group. Waiters for a read lock or a
+    /// semaphore form such a group, so that they can send their attempts concurrently.
     pub(super) is_member: bool,
-    /// The wakers of further readers or semaphore tasks that may send their attempts concurrently
-    /// with the new head. The new head wakes them.
+    /// The wakers that the new queue head must wake. They belong to other waiters for a read lock
+    /// or a semaphore, which may send their attempts concurrently with the head.
     pub(super) joining: Vec<Waker>,
     pub(super) session: Option<Box<StoreSession>>,
     pub(super) lease: Option<Arc<H>>,
-    /// Whether the task becomes the head in place of another waiter, which was chosen as the next
-    /// head but did not respond in time.
+    /// Whether the new head replaces another waiter. That waiter was offered the head position
+    /// first, but its task did not accept the offer in time.
     pub(super) took_over: bool,
     /// The new head must wait this long before its first attempt, so that other processes can get
     /// the lock.
@@ -105,8 +106,9 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Adds the waiter with the arrival number `rank` to the group of readers or semaphore tasks
-    /// that act as queue heads. Returns `None` if there is no such group, or if the waiter may not
+    /// Lets the waiter with the arrival number `rank` join the group that is acquiring a shared
+    /// lock. The members of this group (readers or semaphore tasks) send their attempts
+    /// concurrently. Returns `None` if the wait queue has no such group, or if the waiter may not
     /// join it yet.
     pub(super) fn join(
         &mut self,
@@ -134,8 +136,9 @@ impl<H: Holding> WaitQueue<H> {
         })
     }
 
-    /// Takes the wakers of the waiters that may join the readers or semaphore tasks that act as
-    /// queue heads. The result is empty if the queue has no such heads.
+    /// Takes the wakers of the waiters that may now become additional queue heads. Only readers and
+    /// semaphore tasks can be heads concurrently, so the result is empty unless the current heads
+    /// are such tasks.
     pub(super) fn take_joining(&mut self) -> Vec<Waker> {
         let QueueState::Sharing(group) = &self.state else {
             return Vec::new();
@@ -177,10 +180,9 @@ impl<H: Holding> WaitQueue<H> {
             _ => (None, false),
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
-        // A reader or semaphore task normally starts a group of queue heads, so that similar
-        // waiters can send their attempts concurrently with it. The exception is a task that is
-        // offered an exclusive lease. It cannot use that lease, and must pass it on or have it
-        // released. Only a single head can do that, so the task starts no group.
+        // Readers and semaphore tasks can normally be queue heads together, and send their attempts
+        // concurrently. But if this task was offered an exclusive lease, it becomes the only head.
+        // It cannot use that lease, and only a sole head can pass a lease on or have it released.
         let member = waiter
             .as_ref()
             .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());
@@ -212,9 +214,9 @@ impl<H: Holding> WaitQueue<H> {
         next.waker.take()
     }
 
-    /// Invites the next waiter to become the queue head and to take over `lease`. Does nothing if
-    /// that waiter was skipped because it is not being polled, or if `accepts` rejects its
-    /// requirements.
+    /// Offers `lease` and the position of queue head to the first waiter. Returns `None` and
+    /// changes nothing if that waiter is marked as not being polled, or if `accepts` returns
+    /// `false` for the waiter's hand-off requirements.
     pub(super) fn offer_lease(
         &mut self,
         generation: u64,
@@ -236,9 +238,12 @@ impl<H: Holding> WaitQueue<H> {
     }
 }
 
-/// Returns the number of binary digits of `ahead`, for example 0 for 0, 1 for 1, 2 for 2 or 3, and
-/// 3 for 4 to 7. A waiter that has `ahead` waiters before it waits this multiple of `OFFER_TIMEOUT`
-/// before it replaces a stalled queue head.
+/// Returns the factor by which a waiter's delay grows with the number of waiters `ahead` of it.
+/// Before a waiter replaces a stalled queue head, it waits for `OFFER_TIMEOUT` multiplied by this
+/// factor.
+///
+/// The factor is the bit length of `ahead`: 0 for no waiter, 1 for one waiter, 2 for two or three
+/// waiters, and so on.
 pub(super) fn doublings(ahead: usize) -> u32 {
     usize::BITS.saturating_sub(ahead.leading_zeros())
 }

@@ -52,8 +52,9 @@ impl<H: Holding> QueuedWaiter<H> {
         }
     }
 
-    /// Makes the waiter the queue head if it was chosen as the next head, or if the task at the
-    /// front of the queue has stalled. `max_delay` is the waiter's longest retry delay.
+    /// Makes this waiter the queue head if its turn has come, or if the current head has stalled.
+    /// `max_delay` is this waiter's longest retry delay. A head that polls without wake-ups counts
+    /// as stalled at the latest after twice that delay.
     pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> QueueCheck<H> {
         let heartbeat = Heartbeat::attempt(now, self.timeout);
         let (promotion, snapshot) = {
@@ -115,10 +116,10 @@ impl<H: Holding> QueuedWaiter<H> {
         .await
     }
 
-    /// Lets a reader or semaphore task that is about to give up send one last attempt, outside the
-    /// queue. The queue limits how many such tasks send attempts concurrently, so a task may be
-    /// waiting although the lock has room for it. Returns `Some` only if that limit is the only
-    /// reason why this task is still waiting.
+    /// Lets a waiter for a shared lock or a semaphore send one last attempt before it gives up. The
+    /// wait queue limits how many of these waiters send attempts concurrently, so the lock may have
+    /// room for a waiter that is still queued. Returns `None` if the waiter is also blocked for
+    /// another reason, such as an exclusive waiter ahead of it.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;
@@ -132,8 +133,9 @@ impl<H: Holding> QueuedWaiter<H> {
         may_pass.then(|| QueueHead::detached(&self.queues, &self.key))
     }
 
-    /// Returns the failure that this waiter reports if it gives up now: that a task of this process
-    /// holds the lock, or the result of the queue head's last attempt.
+    /// Returns the failure that this waiter reports if it gives up now. If a task of this process
+    /// holds the lock, the failure names that holder. Otherwise it is the failure of the queue
+    /// head's last attempt, or a plain "busy" if no failure is recorded.
     pub(crate) fn last_failure(&self) -> AttemptFailure {
         let now = Moment::now();
         let (snapshot, failure) = {

@@ -20,7 +20,8 @@ struct List {
     /// The subscription and the place in the store's queue that the last head has left to the next
     /// head.
     session: Option<Box<StoreSession>>,
-    /// The number of grants to readers or semaphore tasks since the last failed attempt.
+    /// How many consecutive attempts of readers or semaphore tasks were granted. A busy or failed
+    /// attempt resets the count.
     grants_in_a_row: usize,
 }
 
@@ -43,8 +44,9 @@ impl Waiters {
         self.0.iter().flat_map(|list| &list.waiters)
     }
 
-    /// Stores the subscription and the place in the store's queue (`session`) that a departing head
-    /// leaves for the next head. Returns the session that was stored before, if it is replaced.
+    /// Saves `session` for the next queue head, and returns the value that it replaces. A session
+    /// consists of the subscription to wake-ups and the place in the store's queue. Does nothing if
+    /// `session` is `None`.
     pub(super) fn keep_session(
         &mut self,
         session: Option<Box<StoreSession>>,
@@ -57,8 +59,8 @@ impl Waiters {
         self.0.as_mut()?.session.take()
     }
 
-    /// Updates the number of consecutive grants, which determines how many readers or semaphore
-    /// tasks may send attempts concurrently. A busy or failed attempt resets the number to zero.
+    /// Counts consecutive grants, and resets the count after a busy or failed attempt. The higher
+    /// the count, the more waiters for a read lock or a semaphore may send attempts concurrently.
     pub(super) fn record_attempt(&mut self, is_granted: bool) {
         if let Some(list) = &mut self.0 {
             let grants = list.grants_in_a_row.saturating_add(1);
@@ -66,9 +68,9 @@ impl Waiters {
         }
     }
 
-    /// Returns the readers or semaphore tasks at the front of the queue that may start to send
-    /// attempts, given that `members` tasks already do so. Ignores waiters that were skipped
-    /// because they are not being polled.
+    /// Returns the waiting readers or semaphore tasks that may now become additional queue heads
+    /// and send attempts concurrently. `members` is the current number of heads. Ignores waiters
+    /// that are marked as skipped because they were not polled in time.
     pub(super) fn joining(&mut self, members: usize) -> impl Iterator<Item = &mut Waiter> {
         let grants = self.0.as_ref().map_or(0, |list| list.grants_in_a_row);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
@@ -155,8 +157,8 @@ impl Waiters {
         waiter.is_some_and(|waiter| !waiter.skipped)
     }
 
-    /// Marks all waiters that arrived before the waiter `rank` as skipped, so that other waiters go
-    /// first until the skipped waiters are polled again.
+    /// Marks all waiters whose arrival number is lower than `rank` as skipped. Other waiters go
+    /// ahead of a skipped waiter until its future is polled again.
     pub(super) fn skip_before(&mut self, rank: u64) {
         let end = self.count_before(rank);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);

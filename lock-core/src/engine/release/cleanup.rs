@@ -4,12 +4,10 @@
 //! An entry without a guard blocks its lock until it expires. So a background task releases it, and
 //! retries with exponential backoff for as long as the entry may exist. There are two cases:
 //!
-//! - If the entry belonged to a guard, it was already created, so the task ends as soon as the
-//!   store responds to a release.
-//! - An attempt that got no response may create its entry at any later time. A release that finds
-//!   no entry therefore proves nothing, and a second release follows after a delay. If the attempt
-//!   or the store was slow, the attempt's write may be stalled in the store. The task then
-//!   continues until it has removed the entry or the ttl has passed.
+//! - The entry belonged to a guard. The task ends as soon as the store responds to a release.
+//! - The attempt got no response, so the store may still create the entry after the first release.
+//!   The task therefore releases again after a delay. If the attempt or the store was slow, the
+//!   task keeps releasing until it has removed the entry or the ttl has passed.
 //!
 //! A background release cannot harm another holder, because it removes only the entry of its own
 //! owner, and an owner is never reused for another attempt.
@@ -34,9 +32,9 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
 
-/// A release that fails faster than this is assumed to have been rejected, so it is not retried
-/// while its runtime shuts down. A release that fails more slowly may have been waiting for a
-/// connection that is still being opened, so a retry can succeed.
+/// Decides whether a failed release is retried while its runtime shuts down. A release that fails
+/// faster than this was probably rejected, and is not retried. A release that fails more slowly is
+/// retried, because it may only have been waiting for a connection to open.
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
 /// A drop guard that spawns a background task to release an owner's entry, unless `cancel` was
@@ -76,9 +74,9 @@ struct BackgroundRelease<T> {
     is_repeated: bool,
     /// How long the last request for this entry took.
     took: Duration,
-    /// Counts this task as in flight, so that a shutdown waits for it. The field becomes `None` in
-    /// the task's last phase, which only sends further releases in case a stalled attempt still
-    /// creates the entry.
+    /// Makes a shutdown wait for this task. It is set to `None` when the task only keeps releasing
+    /// as a precaution, in case a stalled attempt still creates the entry. A shutdown does not wait
+    /// for those releases.
     call: Option<InFlightCall>,
     /// Why the last release has failed, for the log.
     error: Option<BackendError>,
@@ -120,10 +118,13 @@ impl<'a> CleanupGuard<'a> {
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
-    /// `keep` is a value that is dropped when the first background release gets a response or
-    /// fails. Pass `None` if the caller sends a release itself before it drops the guard. The
-    /// background release then expects that the entry may be gone already, and does not report a
-    /// missing entry as a lost lock.
+    /// `keep` has two effects:
+    ///
+    /// - With `Some`, the value stays alive until the first background release gets a response or
+    ///   fails.
+    /// - `None` means that the caller sends a release of its own before it drops the guard. That
+    ///   release may remove the entry first, so the background release does not report a missing
+    ///   entry as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -147,7 +148,8 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         }
     }
 
-    /// Records that the attempt was granted, so the entry already exists and cannot appear later.
+    /// Records that the attempt was granted. The attempt can then no longer create the entry after
+    /// it was released, so the cleanup does not need to watch for that.
     pub(crate) fn granted(mut self) -> Self {
         self.may_appear_later = false;
         self
@@ -164,9 +166,12 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         self.is_done = true;
     }
 
-    /// Starts the release immediately. `took` is how long the attempt took. The returned receiver
-    /// resolves when the first release gets a response or fails. It is only a signal: the sender is
-    /// dropped and never used, so the receiver always yields an error.
+    /// Starts a background task that releases the entry of an attempt with an unknown outcome.
+    /// `took` is how long that attempt took.
+    ///
+    /// The task may send several release requests. The returned receiver resolves when the first
+    /// one gets a response or fails. The receiver always yields an error, because the task signals
+    /// by dropping the sender.
     pub(crate) fn start(mut self, took: Duration) -> oneshot::Receiver<()> {
         let (first_done, first) = oneshot::channel();
         self.spawn(Some(first_done), took);
@@ -208,10 +213,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 
     async fn run(&mut self, delay: Option<EndDelay>) {
         if self.call.is_none() {
-            // This task was restarted on another thread because its runtime shut down. It had
-            // reached its last phase, which only sends further releases in case a stalled attempt
-            // still creates the entry. Stop here, because that phase must not delay the exit of the
-            // process.
+            // The runtime shut down, and this task was restarted on another thread. The task has
+            // already sent its required releases, and was only watching for an entry that a stalled
+            // attempt might still create. That precaution must not delay the exit of the process,
+            // so stop here.
             return;
         }
         let was_slow = needs_permit(self.took, self.timeouts);
@@ -240,8 +245,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 }
 
 impl<T: Send + Sync> BackgroundRelease<T> {
-    /// Keeps sending releases for an attempt that got no response, in case its entry appears late.
-    /// `last` is the result of the first release.
+    /// Keeps sending releases after an attempt that got no response. The attempt may still reach
+    /// the store, and create its entry after a release has found nothing to remove. The caller has
+    /// already sent one release, and `last` is its result.
     async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
         let store = Arc::clone(&self.store);
         let mut pause = self.timeouts.usual;
@@ -249,15 +255,15 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         if is_missing {
             store.abandoned.add(&self.key, &self.owner);
         }
-        // First phase: sleep and send another release, until the store responds to one of these
-        // delayed releases. A shutdown waits for this phase.
+        // First phase: retry the release with backoff, until the store responds to a retry. A
+        // shutdown waits for this phase.
         loop {
             boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // The previous release had an unknown outcome, and this release found no entry. That
-            // does not prove that the entry will never exist: a store that recovers from a stall
-            // may process this release before the stalled attempt. So release once more.
+            // Send one more release if this one found no entry and the previous one had an unknown
+            // outcome. The store may be recovering from a stall, and may process requests out of
+            // order. So the attempt that got no response could still create its entry.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
@@ -294,9 +300,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         pause.saturating_mul(2).min(longest).min(self.time_left())
     }
 
-    /// Sleeps for `pause` before the next release. A shutdown shortens the sleep to one operation
-    /// timeout. After a long outage, the full backoff would exceed the time limit of the shutdown,
-    /// and the release would not be sent.
+    /// Sleeps for `pause` before the release is retried. During a shutdown, sleeps for at most one
+    /// operation timeout, so that the retry is sent before the shutdown times out. Without this
+    /// limit, the backoff after a long outage would be too long for that.
     async fn pause(&mut self, pause: Duration) {
         let start = Moment::now();
         let shortest = pause.min(self.timeouts.usual);
@@ -310,8 +316,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         }
     }
 
-    /// For how much longer the entry may exist. This adds one operation timeout to `latest_expiry`,
-    /// because the store may have applied a request that long after it was sent.
+    /// Returns how much longer the entry may exist in the store. The result includes a margin of
+    /// one operation timeout, because the store may have applied the request that set the expiry
+    /// late.
     fn time_left(&self) -> Duration {
         let now = Moment::now();
         let past = self.latest_expiry.past(&now);
@@ -325,9 +332,10 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
-            // After a slow request, `release` waits for a permit of the semaphore that limits
-            // concurrent requests. Tasks of the runtime that is shutting down may hold all of these
-            // permits. So pretend that the last request was fast, which skips that wait.
+            // Reset the duration of the last request, so that `release` does not wait for the
+            // semaphore that limits concurrent requests. It waits only after a slow request. That
+            // wait could hang here, because tasks of the runtime that is shutting down may hold all
+            // the permits.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
             let is_rejected = self.took < SLOW_FAILURE;
@@ -340,14 +348,14 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         let mut request_permit = None;
-        // The attempt may have failed because the store is overloaded. So if the last request was
-        // slow, avoid adding to the load: first get a permit from the semaphore that limits
-        // concurrent requests.
+        // If an attempt got no response and the last request for its entry was slow, the store may
+        // be overloaded. So before sending the release, wait until the client's limit on concurrent
+        // requests allows it.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait for the permit, and count a timeout as a failed release. This keeps
-            // background tasks from piling up here during a long outage: only a limited number of
-            // attempts without a response are remembered (`AbandonedAttempts`), and after a failed
-            // release, this task exits if its attempt is no longer among them.
+            // Limit the wait for the semaphore, so that background tasks do not pile up here during
+            // a long outage. A timeout counts as a failed release. After a failed release, this
+            // task exits if its attempt has been evicted from the bounded list of attempts that got
+            // no response (`AbandonedAttempts`).
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

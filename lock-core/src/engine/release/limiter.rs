@@ -1,9 +1,8 @@
 //! Limits the number of background releases that are in flight on one runtime.
 //!
 //! An application can drop many thousands of guards in one statement. Their releases queue here,
-//! and the timeout of a release starts only when it is sent. This limit is higher than the initial
-//! limit on concurrent retries to a slow store (`client/window.rs`), because each release frees a
-//! lock that another process may be waiting for.
+//! and the timeout of a release starts only when it is sent. The limit is generous, because each
+//! release frees a lock that another process may be waiting for.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,9 +25,10 @@ const CHECKS: u32 = 16;
 
 /// Limits how many background releases of one runtime are in flight concurrently.
 ///
-/// A release in flight stops counting towards the limit if the store responds to no release at all,
-/// or responds to later releases first. So an unresponsive part of the store, such as one cluster
-/// node, delays the releases for the other parts only briefly.
+/// A release that seems to be stuck stops counting towards the limit. So an unresponsive part of
+/// the store, such as one cluster node, delays the releases for the other parts only briefly. A
+/// release seems stuck if a periodic check finds that the store has stopped responding to releases,
+/// or has already responded to a later one.
 pub(crate) struct ReleaseLimiter {
     spawner: Arc<Spawner>,
     permits: Semaphore,
@@ -74,8 +74,9 @@ impl ReleaseLimiter {
 }
 
 impl ReleasePermit<'_> {
-    /// Runs `release`, whose timeout is `limit`. If the release seems to be stuck, gives the permit
-    /// back before the release finishes, so that another release can start.
+    /// Runs `release`, whose timeout is `limit`. The release counts towards the maximum number of
+    /// concurrent releases until it finishes or seems to be stuck. A stuck release keeps running,
+    /// but no longer keeps another release from starting.
     pub(crate) async fn run<T>(
         self,
         limit: Duration,
@@ -93,9 +94,10 @@ impl ReleasePermit<'_> {
                 break outcome;
             }
             let now = last_answered.load(Ordering::Relaxed);
-            // Give the permit back if this release seems to be stuck, and is not just waiting in
-            // line at the store. That is the case if no newer release has got a response since the
-            // last check, or if a release that started later has already got its response.
+            // A stuck release must not count towards the concurrency limit, so return its semaphore
+            // permit. This release counts as stuck in two cases: the store has made no progress on
+            // releases since the last check, or it has already responded to a release that started
+            // after this one.
             if now == before || now > number {
                 drop(self.permit);
                 break release.await;

@@ -1,4 +1,5 @@
-//! Requests that are due, but must wait until the backend call in flight has finished.
+//! The backlog: requests to the store that are due, such as renewals, but must wait until an
+//! earlier backend call has finished.
 //!
 //! The waiting requests are kept in lists. Each list exists exactly as long as a task is taking
 //! requests from it and sending them. A list is created, appended to and removed under one mutex,
@@ -19,10 +20,11 @@ impl<T> Backlog<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// If a task is already sending the requests whose rounded timeout is `class`, moves `items` to
-    /// that task's waiting list and returns `true`. If there is no such task, creates an empty list
-    /// and returns `false`. The caller must then send `items` itself, and also every request that
-    /// is later added to the new list.
+    /// Passes the requests in `items` to the task that is already sending requests with the rounded
+    /// timeout `class`. Returns whether there is such a task.
+    ///
+    /// If there is none, `items` is unchanged and the caller becomes that task. It must send
+    /// `items`, and all requests that other callers pass to it later.
     pub(crate) fn join_or_open(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         if let Some(list) = lists.get_mut(&class) {
@@ -33,9 +35,9 @@ impl<T> Backlog<T> {
         false
     }
 
-    /// Moves the waiting requests whose rounded timeout is `class` to the end of `items`. If
-    /// `items` is still empty, the calling task has nothing left to send, and the waiting list for
-    /// that timeout is removed. Returns whether the list still exists.
+    /// Appends the requests from the waiting list of `class` (a rounded timeout) to `items`, and
+    /// returns whether `items` has any requests to send. If it has none, the list is removed, and
+    /// the calling task is no longer responsible for it.
     pub(crate) fn take_or_close(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         items.append(lists.entry(class).or_default());
@@ -45,8 +47,8 @@ impl<T> Backlog<T> {
         !items.is_empty()
     }
 
-    /// Removes the waiting list for requests whose rounded timeout is `class`, and returns the
-    /// requests that were in it.
+    /// Removes one group of unsent requests from the backlog, and returns its requests. Requests
+    /// are grouped by their rounded timeout, and `class` is the timeout of the group.
     pub(crate) fn close(&self, class: Duration) -> Vec<T> {
         lock(&self.0).remove(&class).unwrap_or_default()
     }

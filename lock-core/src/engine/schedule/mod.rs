@@ -51,16 +51,16 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// The type of the requests that wait in the [`Backlog`] while a backend call is in flight.
     type Queued: Send;
 
-    /// The client of the item's store. A shutdown waits for the operations that are in flight on
-    /// this client. The timer task counts its work on the item as such an operation, so that a
-    /// shutdown waits for that work too.
+    /// Returns the store client of this item. While the timer task handles the item, it registers
+    /// an in-flight operation with this client, so that a shutdown waits for the task to finish
+    /// that work.
     fn store(&self) -> &Arc<StoreClient>;
 
     /// Handles the items that are due. Called by the timer task.
     fn handle_due(due: DueBatch<Self>);
 
-    /// Tells the item that the application's runtime may be shutting down: see
-    /// [`Schedule::watch_runtime_end`].
+    /// Tells this lease that the application's runtime may be shutting down. A released lease then
+    /// stops keeping its entry for a later hand-off. See [`Schedule::watch_runtime_end`].
     fn runtime_may_end(self: &Arc<Self>);
 }
 
@@ -118,8 +118,8 @@ pub(crate) struct ScheduleSlot {
 pub(crate) struct DueBatch<T> {
     pub(crate) items: BTreeMap<ScheduleSlot, Arc<T>>,
     pub(crate) now: Moment,
-    /// Makes a shutdown wait while these items are being handled, because the shutdown cannot find
-    /// them in the timer queue. `None` if no item is due.
+    /// Makes a shutdown wait until this batch has been handled. The batch's items have left the
+    /// timer queue, so the shutdown cannot find them there. `None` if the batch is empty.
     pub(crate) call: Option<InFlightCall>,
 }
 
@@ -145,8 +145,8 @@ impl ScheduleSlot {
 }
 
 impl<T> Entries<T> {
-    /// Creates the timer queue key for an item that is due at `now + after`, and may be handled up
-    /// to `slack` earlier.
+    /// Creates the key under which an item is stored in the timer queue. The item is due at `now +
+    /// after`, but may be handled up to `slack` before that.
     fn new_slot(&mut self, now: Moment, after: Duration, slack: Duration) -> ScheduleSlot {
         ScheduleSlot {
             due: now.reading().after(after),
@@ -169,9 +169,9 @@ impl<T> Entries<T> {
         self.items.keys().next().map(|slot| slot.due)
     }
 
-    /// Removes and returns the items that are due. If at least one item is due, the batch also
-    /// includes the next items that may be handled early, as long as it has fewer than
-    /// [`MAX_BURST`] items.
+    /// Removes and returns the items that are due. If there are any, it also takes items that are
+    /// almost due, to save the timer task from waking again. It adds those only while the batch has
+    /// fewer than [`MAX_BURST`] items.
     fn take_due(&mut self, now: Reading) -> BTreeMap<ScheduleSlot, Arc<T>> {
         if self.first_due().is_none_or(|due| due > now) {
             return BTreeMap::new();
@@ -242,8 +242,8 @@ impl<T: Scheduled> Schedule<T> {
         &self.owners
     }
 
-    /// The requests that wait for a backend call in flight to finish. While a request waits here,
-    /// the lease that it belongs to stays in the timer queue.
+    /// Returns the requests that are due, but cannot be sent until an earlier backend call has
+    /// finished. A lease keeps its timer while its request waits there.
     pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
@@ -297,10 +297,10 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`. Record that
-            // earlier wake-up time in `next_check` right now, for the `StandBy` task. That task
-            // replaces the timer task if a test pauses tokio's clock. It sleeps until `next_check`,
-            // and must not wake up later than the timer task.
+            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`, so apply the
+            // same limit to `next_check` now. The standby task sleeps until `next_check`, and must
+            // not sleep longer than the timer task, which it replaces if a test pauses tokio's
+            // clock.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);
@@ -325,8 +325,9 @@ impl<T: Scheduled> Schedule<T> {
         } else if items.is_empty() && entries.next_check.is_none() {
             entries.task = None;
         }
-        // Register an in-flight call before unlocking the mutex. A concurrent shutdown then either
-        // finds the items in the timer queue, or waits for that call.
+        // The due items have left the timer queue, so a shutdown can no longer find them there.
+        // Register their handling as an in-flight operation, which a shutdown waits for. Do so
+        // before unlocking the queue, so that a concurrent shutdown cannot miss them.
         let first = items.values().next();
         let due = DueBatch {
             call: first.map(|item| item.store().owned_call()),

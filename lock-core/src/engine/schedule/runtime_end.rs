@@ -29,9 +29,12 @@ struct RuntimeWatcher<T: Scheduled> {
     store: Option<Arc<StoreClient>>,
 }
 
-/// Delays the shutdown of a runtime until no call to the store is in flight. The reason is a lease
-/// that the timer task is handling at that moment: it is not in the timer queue, so it is not
-/// notified of the shutdown. The delay gives a release of that lease time to finish.
+/// Delays the shutdown of a runtime until no call to the store is in flight, for at most
+/// `END_LIMIT`.
+///
+/// Only the leases in the timer queue are notified of the shutdown. A lease leaves that queue while
+/// the timer task handles it, so it can miss the notification. If such a lease is being released,
+/// the delay gives the release time to finish.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {
@@ -79,9 +82,9 @@ impl<T: Scheduled> RuntimeWatcher<T> {
 
 impl<T: Scheduled> Drop for RuntimeWatcher<T> {
     fn drop(&mut self) {
-        // Close the channel before listing the items to notify. If another thread inserts an item
-        // after the list was made, that thread sees the closed channel and starts a new watcher
-        // task, so the item is not missed.
+        // Mark this watcher task as ended (by closing `idle`) before reading the items in the timer
+        // queue. A thread that adds an item later then starts a new watcher, so that item is also
+        // notified of the runtime's shutdown.
         self.idle.close();
         for item in self.schedule.items() {
             catch_panic(|| item.runtime_may_end());

@@ -19,8 +19,8 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::threads::{RENEWALS, ThreadUser};
 use crate::runtime::timer;
 
-/// The minimum time that a [`StandBy`] task sleeps between two checks of whether tokio's clock is
-/// paused.
+/// The minimum sleep between two checks of whether a test has paused tokio's clock. The [`StandBy`]
+/// task makes these checks.
 const MIN_STAND_BY: Duration = Duration::from_millis(10);
 
 impl<T: Scheduled> Schedule<T> {
@@ -107,9 +107,9 @@ impl<T: Scheduled> Drop for TaskGuard<T> {
     }
 }
 
-/// A task that waits on the application's runtime while the timer task runs on the library's
-/// renewal thread. If a test pauses tokio's clock, this task takes over the timers, because the
-/// renewal thread only sees real time.
+/// A fallback task for tests that pause tokio's clock. Timers that run on the library's renewal
+/// thread only see real time. So this task waits on the application's runtime, and takes over those
+/// timers if that runtime's clock is paused.
 struct StandBy<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     task: JoinHandle<()>,

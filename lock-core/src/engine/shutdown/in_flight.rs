@@ -92,8 +92,8 @@ impl<C: AsRef<InFlight>> Call<C> {
     /// Counts a call that may create an entry. Returns `None` if a shutdown has begun.
     pub(crate) fn begin(counter: C) -> Option<Self> {
         let before = counter.as_ref().state.fetch_add(CALL, SeqCst);
-        // If a shutdown has begun, `filter` drops the new `Call`, which decrements the count of
-        // calls again.
+        // The call is already counted. If a shutdown has begun, dropping the new `Call` undoes that
+        // increment.
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
@@ -101,17 +101,16 @@ impl<C: AsRef<InFlight>> Call<C> {
     /// queue, where a shutdown looks for the leases to release. Because of this order, a concurrent
     /// shutdown either finds the lease or waits for the call.
     ///
-    /// The caller must keep the returned `Call` until it has released the entry, or has put a lease
-    /// for the entry back into a timer queue where a shutdown can find it.
+    /// Keep the returned `Call` alive until the entry is released, or until a lease for the entry
+    /// is in a timer queue again. Otherwise a shutdown could finish without releasing the entry.
     pub(crate) fn unschedule<T>(counter: C, remove: impl FnOnce() -> T) -> (Self, T) {
         let call = Self::new(counter);
         (call, remove())
     }
 
-    /// Runs `insert`, which puts a lease into the timer queue, where a shutdown looks for the
-    /// leases to release. `insert` may first remove the lease from its old position. If a shutdown
-    /// has begun, it may have missed the lease, so this function then runs `release` to release the
-    /// lease.
+    /// Runs `insert`, which must add a lease to the timer queue or move it within that queue. Then,
+    /// if a shutdown has begun, runs `release`, which must release the lease. A shutdown releases
+    /// only the leases that it finds in the timer queue, so it may have missed this one.
     pub(crate) fn reschedule<T>(&self, insert: impl FnOnce() -> T, release: impl FnOnce()) -> T {
         let output = insert();
         if self.0.as_ref().is_closed() {
@@ -120,7 +119,8 @@ impl<C: AsRef<InFlight>> Call<C> {
         output
     }
 
-    /// Returns the reference to the counter of calls in flight with which this guard was created.
+    /// Returns the value that was passed to this guard's constructor. That value gives access to
+    /// the counter of calls in flight.
     pub(crate) fn get(&self) -> &C {
         &self.0
     }

@@ -16,9 +16,12 @@
 //! | put a lease into a timer queue | [`Call::reschedule`] | insert the lease; check for a shutdown; release the lease if one has begun; end the call |
 //! | shut down | [`InFlight::close`], then [`InFlight::idle`] | reject new attempts; release the leases in the timer queues; wait for the calls |
 //!
-//! An operation that starts background work keeps its `Call` guard until that work has a guard of
-//! its own. Moving a lease to another time within the same timer queue needs no guard: the lease is
-//! removed and reinserted while the queue's mutex stays locked, so a shutdown cannot miss it.
+//! An operation that starts background work keeps its `Call` guard until that work has a `Call`
+//! guard of its own.
+//!
+//! Changing the time at which a lease is due needs no `Call` guard, if the lease stays in the same
+//! timer queue. The queue's mutex is held during the whole change, so a shutdown cannot miss the
+//! lease.
 //!
 //! The tests in `model.rs` check the functions in the table with loom. They fail if two steps of a
 //! function are swapped.

@@ -95,7 +95,9 @@ impl Process {
     }
 }
 
-/// Runs `other` concurrently with a shutdown. A deadlock also fails the test.
+/// Uses loom to run the function `other` concurrently with a shutdown. Fails if they deadlock, or
+/// if an entry remains after the shutdown. `is_held` says whether the process holds a lock at the
+/// start.
 fn check(is_held: bool, other: fn(&Process)) {
     let mut model = loom::model::Builder::new();
     model.preemption_bound = Some(3);

@@ -62,17 +62,17 @@ struct Uncertainty {
     is_capped: bool,
 }
 
-/// A request that [`Validity::sending`] has recorded. Its outcome counts as unknown until it is
-/// passed to [`Validity::answered`].
+/// A record of a request that sets the expiry of a lease's entry. [`Validity::sending`] creates it
+/// just before the request is sent. The outcome of the request counts as unknown until this record
+/// is passed to [`Validity::answered`].
 #[derive(Debug)]
 pub(super) struct Sent {
     at: Moment,
     ttl: Duration,
     how: Renew,
     number: u32,
-    /// A copy of the lease's flags for requests with an unknown outcome, made just before this
-    /// request was sent. The lease restores the flags if the store definitely did not apply this
-    /// request.
+    /// Which kinds of requests had an unknown outcome just before this request was sent. The lease
+    /// restores this state if the store definitely did not apply this request.
     uncertainty_before: Uncertainty,
 }
 
@@ -104,8 +104,9 @@ impl Validity {
         }
     }
 
-    /// Records that a renewal for `ttl` is about to be sent. The caller must first read `now` from
-    /// the clock, then call this method, and only then send the request.
+    /// Records that a renewal for `ttl` is about to be sent. The caller must read `now` from the
+    /// clock, call this method, and only then send the request. This order keeps the holder's
+    /// deadline from being later than the entry's expiry.
     pub(super) fn sending(&mut self, now: Moment, ttl: Duration, how: Renew) -> Sent {
         let uncertainty_before = self.uncertainty;
         self.requests = self.requests.wrapping_add(1);
@@ -149,8 +150,9 @@ impl Validity {
         match outcome {
             Outcome::Answered(Ownership::Held) => self.confirm(&sent, now, resends),
             Outcome::NotApplied(_) => self.uncertainty = sent.uncertainty_before,
-            // There is nothing to record. If the store reports that the lock is lost, the lease
-            // ends anyway. If the outcome is unknown, `sending` has already assumed the worst case.
+            // Neither outcome changes this state. If the store reports that the lock is lost, the
+            // lease ends anyway. An unknown outcome is already recorded: each request is marked as
+            // possibly applied before it is sent.
             Outcome::Answered(_) | Outcome::Unknown(_) => {}
         }
     }
@@ -181,10 +183,12 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// Returns a copy of this state that is not marked as ended, so that renewals can extend its
-    /// deadline again. The copy is for code that keeps using the entry after this lease has ended,
-    /// such as the next guard after a hand-off. It may go to another guard only if no request could
-    /// still change the entry when the lease ended: see [`is_settled`](Self::is_settled).
+    /// Returns a copy of this state that is not marked as ended, so that renewals can extend the
+    /// copy's deadline. Use the copy to keep the entry after this lease has ended, as in a
+    /// hand-off.
+    ///
+    /// Give the copy to another guard only if [`is_settled`](Self::is_settled) was true when this
+    /// lease ended. Otherwise an earlier request could still change the entry.
     pub(super) fn handed_off(&self) -> Self {
         Self {
             has_ended: false,
