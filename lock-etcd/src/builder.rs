@@ -85,7 +85,7 @@ impl EtcdBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only abandons the connection.
+    /// Dropping the future is safe. You only lose the connection that was being opened.
     pub async fn connect(self) -> Result<EtcdBackend, BackendError> {
         self.connect_boxed().await
     }

@@ -90,20 +90,27 @@ impl FredBackend {
     /// backend keeps its locks in the previous database. Processes whose locks are in different
     /// databases do not exclude each other.
     ///
-    /// Renewals run on the caller's runtime, except with a cluster client. If you block that
-    /// runtime until a lock's deadline, the lock is lost.
+    /// Unless `client` is a cluster client, renewals cannot use the library's renewal thread and
+    /// run on the caller's runtime. If you block that runtime until a lock's deadline, the lock is
+    /// lost.
     ///
     /// # If the settings lead elsewhere
     ///
-    /// The backend's own connection may turn out to have a different database or user than the
-    /// application's client, or the server may reject its login or the commands that compare the
-    /// two connections. In these cases, the backend logs a warning and sends all requests over the
-    /// client's connection. To avoid this, put the database and the credentials into the client's
-    /// `Config`.
+    /// The backend logs a warning and sends all requests over the connection of the application's
+    /// client if:
     ///
-    /// - The application's client sends no lock request twice, regardless of its retry settings.
-    /// - While the client is disconnected, requests go to another client of its pool, or fail. A
-    ///   client that has exhausted its reconnect policy must be initialised again.
+    /// - its own connection has a different database or user than that client,
+    /// - the server rejects its login, or
+    /// - the server rejects the commands that compare the two connections.
+    ///
+    /// To avoid this, put the database and the credentials into the client's `Config`.
+    ///
+    /// When the backend uses the connection of the application's client:
+    ///
+    /// - The client never resends a lock request, regardless of its retry settings.
+    /// - While the client is disconnected, requests go to another client of the same pool. They
+    ///   fail if none is available. A client that has exhausted its reconnect policy must be
+    ///   initialised again.
     /// - With Sentinel, requests fail unless the client is connected to the primary that the
     ///   sentinels report.
     ///

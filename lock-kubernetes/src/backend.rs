@@ -41,10 +41,12 @@ use crate::turns::Turns;
 /// If a lock's key is a valid Kubernetes name, such as `shop-operator`, its Lease has the same
 /// name. `docs/formats.md` in the repository describes how the Leases of other keys are named.
 ///
-/// If the client cannot create Leases, `fencelock check` fails. Three features fail too, because
-/// they create helper Leases in addition to the lock's own Lease: `once_per`, listing the
-/// candidates of an election, and starvation protection (a waiter that was overtaken asks other
-/// clients to let it acquire the lock next).
+/// A client that cannot create Leases can still use a lock whose Lease exists. But `fencelock
+/// check` fails, and so do the features that create helper Leases:
+///
+/// - `once_per`;
+/// - listing the candidates of an election;
+/// - starvation protection, with which an overtaken waiter asks to get the lock next.
 ///
 /// The client reads the server's clock by creating a Lease as a dry run. So if its Role lacks the
 /// verb `create`, it cannot read that clock, and logs one warning. This has three effects:
@@ -73,10 +75,11 @@ use crate::turns::Turns;
 ///
 /// # Failures
 ///
-/// - After a holder has died, or the period of a `keep_for` has passed, a process that was not
-///   waiting finds the lock busy for up to the margin (see `with_margin`) plus 2 s. If the holder's
-///   wall clock was ahead, that adds to the delay, but no process waits longer than one ttl.
-/// - If a manifest with a `spec` is applied to a Lease, other libraries see a wrong holder. If the
+/// - An expired lock can stay busy for a process that was not already waiting for it. This happens
+///   after a holder has died, or after a `keep_for` has ended. The extra delay is at most the
+///   tolerated clock skew (see `with_margin`) plus 2 s. It is longer if the holder's wall clock was
+///   ahead, but it never exceeds one ttl.
+/// - If you apply a manifest with a `spec` to a Lease, other libraries see a wrong holder. If the
 ///   `spec` has a `renewTime`, this library sees a wrong holder too.
 /// - A Kubernetes client that the application passes to `new` may retry a request internally. So
 ///   each write that it reports as failed has an unknown outcome. Even if the server rejected the
@@ -95,12 +98,14 @@ impl KubernetesBackend {
     /// and the credentials, send the request, and return the response with its body unread. The
     /// backend never reconnects or reconfigures the client.
     ///
-    /// **Warning:** with a provided client, the loss of a lock can go unreported. The client may
-    /// retry requests internally, so a rejected release has two possible causes: the lock was
-    /// already lost, or an earlier try of the release succeeded. The IDs of the last four writes,
-    /// kept in the Lease, normally show which happened. If other clients have written the
-    /// Lease four times since, the backend cannot tell, so `run` only logs a warning and does not
-    /// return `Lost`. A backend that was created from a URL does report the loss.
+    /// **Warning:** with a provided client, the loss of a lock can go unreported. A backend that
+    /// was created from a URL does not have this problem.
+    ///
+    /// A provided client may retry requests internally. So a rejected release means either that the
+    /// lock was lost, or that an earlier try of the release succeeded. The Kubernetes `Lease`
+    /// object keeps the IDs of its last four writes, which normally tell these cases apart. After
+    /// four writes by other clients, the backend can no longer tell. The `run` method of a lock
+    /// then logs a warning instead of returning the error `Lost`.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;

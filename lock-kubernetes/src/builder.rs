@@ -17,10 +17,12 @@ use crate::store::Leases;
 /// `Connector::with_credentials` has no effect. A kubeconfig file with `insecure-skip-tls-verify`
 /// is rejected.
 ///
-/// The feature `kubernetes-client` of fencelock depends on kube 4, and turns on the feature
-/// `latest` of k8s-openapi 0.28. An application that chooses another Kubernetes version in the
-/// features of k8s-openapi must use the feature `kubernetes` and [`KubernetesBackend::new`]. If
-/// Cargo fails to select a version for `smallvec`, run `cargo update smallvec`.
+/// This builder needs fencelock's feature `kubernetes-client`, which depends on kube 4 and selects
+/// the `latest` Kubernetes version of k8s-openapi 0.28. If your application selects another
+/// Kubernetes version in k8s-openapi, enable fencelock's feature `kubernetes` instead, and call
+/// [`KubernetesBackend::new`].
+///
+/// If Cargo fails to select a version for `smallvec`, run `cargo update smallvec`.
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct KubernetesBackendBuilder {

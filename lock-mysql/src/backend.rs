@@ -54,16 +54,16 @@ use crate::url::{Mode, Url};
 /// grant, but cannot cause a second holder. The first waiter learns of a release immediately, or at
 /// the latest within 250 ms.
 ///
-/// - A holder that had to wait can keep the connection on which it waited, to signal its release to
-///   the next waiter. At most two of the ten connections for waiters are kept in this way.
-/// - A waiter joins the queue only when its connection is open. Until then, later waiters can
-///   overtake it.
-/// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll outside the
-///   queue.
-/// - If MariaDB's `max_statement_time` interrupts the wait, the waiter goes to the end of the
-///   queue.
-/// - A waiter that is killed or frozen delays the others by at most 5 s. Attempts ignore the queue
-///   of a lock that has been free for 10 s.
+/// - A holder may keep the connection on which it waited in `GET_LOCK`, and use it to signal its
+///   release to the next waiter. Holders keep at most two of the backend's ten connections for
+///   waiters.
+/// - A waiter needs an open connection to join the server's `GET_LOCK` queue. While it connects,
+///   later waiters can overtake it.
+/// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll instead.
+/// - If MariaDB's `max_statement_time` interrupts `GET_LOCK`, the waiter goes to the end of the
+///   server's queue.
+/// - A waiter that is killed or frozen delays the others by at most 5 s. Once a lock has been free
+///   for 10 s, any attempt can acquire it, even if other waiters are queued.
 #[derive(Debug, Clone)]
 pub struct MysqlBackend(pub(crate) OrderedRecords);
 

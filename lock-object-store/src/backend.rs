@@ -34,15 +34,19 @@ use crate::store::Objects;
 /// requires conditional writes. The project's tests cover faulty servers and such policies only
 /// with mocks.
 ///
-/// No client deletes an object, but GCS needs `storage.objects.delete` to replace one. Without
-/// `s3:ListBucket`, S3 responds with "access denied" for a missing object, so connecting fails.
+/// On GCS, the client needs the permission `storage.objects.delete` to overwrite objects, although
+/// it never deletes any. On S3, the client needs `s3:ListBucket`. Without it, S3 responds with
+/// "access denied" for a missing object, and connecting fails.
 ///
-/// If the bucket has a lifecycle rule that deletes current objects, the rule must keep them for
-/// longer than the duration of each `keep_for` and `--every`, and for longer than two periods of
-/// each `once_per`. If it deletes them earlier, a job that has already run can run again. To
-/// preserve the history of a job, the rule must keep objects for 30 days, or for 62 days if the job
-/// is monthly. If the object of a held lock is deleted, its holder notices the loss at its next
-/// renewal.
+/// A lifecycle rule that deletes current objects must not delete them too early:
+///
+/// - To prevent a job from running twice, keep objects for longer than any duration that you pass
+///   to `keep_for` or to the command's `--every` option. With `once_per`, keep them for longer than
+///   two periods.
+/// - To preserve the history of a job, keep objects for 30 days, or for 62 days if the job is
+///   monthly.
+///
+/// If the object of a held lock is deleted, its holder notices the loss at its next renewal.
 ///
 /// MinIO accepts a write that is conditional on a version even if the object does not exist. So on
 /// MinIO the client checks that the object exists before each such write, and `fencelock check`
@@ -80,8 +84,8 @@ impl ObjectStoreBackend {
     /// have written the object four times since, the backend cannot tell, so `run` only logs a
     /// warning and does not return `Lost`.
     ///
-    /// A backend that was created from a URL reports the loss of a lock, unless the backend itself
-    /// had to retry the release.
+    /// A backend that was created from a URL knows whether a release was retried. It can miss the
+    /// loss of a lock in this way only if the release really was sent more than once.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;
@@ -135,9 +139,9 @@ impl ObjectStoreBackend {
     /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
     /// two holders.
     ///
-    /// The client reads the server's clock once a minute, which adds up to two round trips to the
-    /// attempt that triggers the read. The server's timestamps have a resolution of one second, so
-    /// an expired lock stays busy for up to the margin plus 2 s.
+    /// An expired lock stays busy for up to the margin plus 2 s, because the store's timestamps
+    /// have a resolution of one second. Once a minute, an attempt also reads the store's clock,
+    /// which normally costs at most two extra round trips.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))
@@ -150,10 +154,13 @@ impl ObjectStoreBackend {
     /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
     /// **Warning:** Do not use `without_stamps` for scheduled jobs. Without the server's
-    /// timestamps, a new process cannot tell how old an entry is. So if a lock was kept with
-    /// `keep_for`, the process must wait for that whole duration, even if it has already passed.
-    /// The process also mistakes the expired entries of a job's earlier runs for current ones, so
-    /// `once_per` fails with `LockError::Invalid` after six of the job's periods.
+    /// timestamps, a new process cannot tell how old an entry is. This has two effects:
+    ///
+    /// - If a lock was kept with `keep_for`, a new process waits for the whole duration, even if it
+    ///   has already passed.
+    /// - `once_per` fails with `LockError::Invalid` after the job has run in six periods. A job has
+    ///   room for six entries that record its runs, and a new process does not see that the old
+    ///   ones have expired.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

@@ -45,10 +45,12 @@ use crate::{table, url};
 /// closes after 10 to 20 idle seconds.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
-/// one that accepts writes. The server keeps the session of a replaced connection for as long as
-/// that session is stuck waiting for a synchronous standby or for a lock on the table. So allow for
-/// up to 15 sessions per backend, including the stuck ones. While four sessions are stuck like
-/// this, a request that needs a new connection fails with a transient error.
+/// one that accepts writes.
+///
+/// The session of a replaced connection can stay stuck on the server, where it waits for a
+/// synchronous standby or for a lock on the table. To limit their number, a request that needs a
+/// new connection fails with a transient error while four sessions are stuck. Allow for up to 15
+/// sessions per backend on the server, counting both working and stuck sessions.
 ///
 /// Concurrent requests are batched into one commit, so slow commits do not limit how many locks the
 /// backend can keep renewed. `extend` and `renew_for` are batched with the renewals, and take up to
@@ -71,9 +73,10 @@ use crate::{table, url};
 /// the queue. The server wakes every listening session, so releases slow down if many processes are
 /// waiting for locks in the database, even for different locks.
 ///
-/// While a lock changes hands every 25 ms or faster, the next exclusive waiter *parks* its attempt:
-/// the statement waits in the server for an advisory lock of the holder, and runs right after the
-/// release. The lock's row still determines who holds the lock, and the backend never releases your
+/// If a lock gets a new holder every 25 ms or faster, the next exclusive waiter *parks* its
+/// attempt: its statement blocks in the server, and runs right after the release. The statement
+/// blocks on a PostgreSQL advisory lock that the holder has taken. That advisory lock is only a
+/// signal, and the lock's row still determines who holds the lock. The backend never releases your
 /// application's advisory locks.
 ///
 /// A backend parks attempts (lets them wait in the server until the holder releases the lock) for
@@ -82,12 +85,13 @@ use crate::{table, url};
 ///
 /// Clients that only observe a lock, such as `fencelock watch`, are not notified of every release
 /// of a contended lock. They get at most four notifications per second while the lock has more than
-/// four waiters, or while a waiter's statement is blocked in the server until the lock is released.
+/// four waiters. The same limit applies while an attempt is waiting in the server for the lock's
+/// release.
 ///
-/// A statement of the backend times out after it has been blocked in the server for 50 ms, and the
-/// server logs an error each time. This happens if another transaction has locked the row, or if an
-/// attempt waits in the server for a frozen holder to release the lock. The waiter keeps its place
-/// in the queue despite the error.
+/// The server cancels a statement of the backend that has been blocked for 50 ms, and logs an error
+/// each time. This happens if another transaction has locked the row that the statement needs. It
+/// also happens if an attempt waits in the server for a release, and the holder's process is
+/// frozen. The waiter does not lose its place in the store's queue.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -188,8 +192,8 @@ impl PostgresBackend {
     /// Like [`connect_lazy`](Self::connect_lazy), but with the application's own configuration and
     /// TLS library. No environment variable or file is read.
     ///
-    /// With a TLS library, a password is never sent over a network unencrypted, unless the
-    /// configuration disables TLS.
+    /// If `config` has a password and a remote host, the backend requires TLS, so that the password
+    /// is encrypted. This does not apply if `tls` is `NoTls`, or if `config` disables TLS.
     ///
     /// # Errors
     ///

@@ -41,11 +41,13 @@ use crate::url;
 /// The reason is that version 0.1.0 of this crate ignores these variables, and processes of all
 /// versions must use the same table.
 ///
-/// If the URL has a host, and a variable such as `PGHOST` or `PGUSER` would select another server,
-/// user, database or schema, the backend ignores the variable, and a warning says what to add to
-/// the URL. The exception is a URL that version 0.1.0 of this crate would reject: with that URL,
-/// such a variable causes an error instead of a warning. Warnings go to standard error, unless the
-/// feature `tracing` is enabled and the program has installed a subscriber.
+/// If the URL has a host, the backend always ignores `PGHOST`. It also ignores the other four
+/// variables, but warns if one would select another server, user, database or schema. The warning
+/// says what to add to the URL. If the URL uses syntax that version 0.1.0 of this crate does not
+/// accept, the backend returns an error instead of that warning.
+///
+/// Warnings go to standard error, unless the feature `tracing` is enabled and the program has
+/// installed a subscriber.
 ///
 /// # TLS
 ///

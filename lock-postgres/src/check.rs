@@ -55,8 +55,8 @@ impl LockCheck {
         self
     }
 
-    /// Sets the isolation level of the transaction, which cannot be changed after the check.
-    /// Default: the session's level.
+    /// Sets the isolation level of the transaction. Set it here, because it cannot be changed once
+    /// the transaction has checked the lock. Default: the isolation level of the database session.
     pub const fn with_isolation(mut self, level: IsolationLevel) -> Self {
         self.isolation = Some(level);
         self

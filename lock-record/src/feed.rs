@@ -48,18 +48,22 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
     ) -> impl Future<Output = Result<Option<String>, BackendError>> + Send;
 }
 
-/// The [`Wakeups`] of a store with a [`ChangeFeed`]. One task keeps a stream open while there are
-/// subscribers, and for [`REQUEST_LIMIT`] after the last subscription began.
+/// The [`Wakeups`] of a store with a [`ChangeFeed`]. One background task reads the store's stream
+/// of changes, and wakes the subscribers. The stream stays open until no subscriber is left and the
+/// newest subscription is at least [`REQUEST_LIMIT`] old.
 ///
 /// When the stream of changes fails, the background task that reads it opens a new stream after a
 /// [`Backoff`] delay. The task wakes all subscribers after each failure, and again when the new
 /// stream is open, because they may have missed a write.
 ///
-/// Some feeds can [filter](ChangeFeed::FILTERS) their stream by key. For such a feed, the
-/// background task reopens its stream with a filter for the keys that have subscribers, at most
-/// once per [`REQUEST_LIMIT`]. If a waiter subscribes to a key outside that filter, the task opens
-/// an unfiltered stream, which also covers all later subscriptions. So the task opens at most two
-/// new streams per `REQUEST_LIMIT`, however many waiters come and go.
+/// If the feed can [filter](ChangeFeed::FILTERS) by key, the task also reopens its stream in two
+/// cases:
+///
+/// - At most once per [`REQUEST_LIMIT`], it limits the stream to the keys that are in use.
+/// - When a waiter subscribes to a key that the filter excludes, it removes the filter. Further
+///   subscriptions then need no new stream.
+///
+/// So filtering opens at most two streams per `REQUEST_LIMIT`, however many waiters come and go.
 #[derive(Debug)]
 pub struct FeedWakeups<F>(Arc<Shared<F>>);
 
@@ -86,8 +90,8 @@ struct Task {
 type Status = Option<Result<(), BackendError>>;
 
 impl<F: ChangeFeed> FeedWakeups<F> {
-    /// Creates the wake-ups for `feed`. The task that reads the stream runs on `runtime`, and
-    /// starts with the first subscription.
+    /// Creates a source of wake-ups that is driven by the writes that `feed` reports. The first
+    /// subscription starts a task on `runtime` that reads the feed.
     pub fn new(feed: F, runtime: SharedRuntime) -> Self {
         Self(Arc::new(Shared {
             feed,

@@ -182,13 +182,14 @@ pub struct Stored<V> {
     pub version: V,
     /// When the store wrote this version.
     pub written: Option<Stamp>,
-    /// Set if another lock library has changed the record since fencelock wrote `text`. It
-    /// describes that change.
+    /// The change that another lock library has made to this record since fencelock last wrote it,
+    /// or `None` if there is no such change.
     pub foreign: Option<ForeignWrite>,
 }
 
 impl<V> Stored<V> {
-    /// Creates a version of a record that no other lock library has written.
+    /// Creates a `Stored` with `foreign` set to `None`, which means that no other lock library has
+    /// changed the record.
     pub const fn new(text: Option<String>, version: V, written: Option<Stamp>) -> Self {
         Self {
             text,
@@ -198,7 +199,8 @@ impl<V> Stored<V> {
         }
     }
 
-    /// Records that another lock library has changed the record since fencelock wrote `text`.
+    /// Sets the change that another lock library has made to the record since fencelock last wrote
+    /// it. `None` means that there is no such change.
     #[must_use]
     pub fn with_foreign(mut self, foreign: Option<ForeignWrite>) -> Self {
         self.foreign = foreign;
@@ -246,10 +248,11 @@ impl<'a> Draft<'a> {
         Self { text, holder }
     }
 
-    /// The time from this write until all entries in the record have expired. A store may delete
-    /// the record one day after that expiry, unless it was written again. A store must not delete
-    /// records only because of their age: that would free a lock that is kept for a long time with
-    /// `keep_for`.
+    /// The time from this write until the last entry in the record expires. A store may delete the
+    /// record once this time plus one day has passed without another write.
+    ///
+    /// A store must not delete records at a fixed age, because `keep_for` can keep a lock for a
+    /// long time without another write.
     #[must_use]
     pub fn lasts(&self) -> Duration {
         self.holder.and_then(|it| it.remaining).unwrap_or_default()

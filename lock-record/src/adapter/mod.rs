@@ -74,11 +74,12 @@ impl<S: RecordStore> RecordBackend<S> {
         self
     }
 
-    /// Ignores the store's timestamps: this client treats an entry as expired only after it has
-    /// seen the entry go unrenewed for a whole ttl. Use this option for a store whose clock may
-    /// jump. With it, a caller that makes a single attempt and does not wait never gets a lock
-    /// whose entry has expired without a release, as after the death of its holder or after
-    /// `keep_for`.
+    /// Ignores the store's timestamps. Use this option for a store whose clock may jump.
+    ///
+    /// This client then treats an entry as expired only after it has watched the entry for a whole
+    /// ttl and seen no renewal. So a caller must wait to get a lock that was never released, for
+    /// example because its holder died or called `keep_for`. A single attempt does not get such a
+    /// lock.
     #[must_use]
     pub const fn without_stamps(mut self) -> Self {
         self.margin = None;
@@ -187,9 +188,11 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// Returns two facts about the store, which the macro `backend_tests!` needs. The first is how
-    /// much later than its ttl an entry may expire, or `None` if the store's clock is not used. The
-    /// second is whether the store can report that a write was definitely rejected.
+    /// Returns two facts about the store for the macro `backend_tests!`:
+    ///
+    /// 1. How long an entry may outlast its ttl. This is `None` if the backend does not use the
+    ///    store's clock.
+    /// 2. Whether the store can report that a write was definitely rejected.
     #[doc(hidden)]
     pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);

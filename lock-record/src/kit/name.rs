@@ -7,10 +7,11 @@ const HASH_DIGITS: usize = 40;
 
 /// Returns a name for the record of `key` that nearly any store accepts.
 ///
-/// A key has up to 512 bytes of any text, and keys that differ only in case or in a trailing space
-/// are different locks. The name has at most 71 lowercase ASCII letters, digits and dashes: the
-/// first 30 characters of the key, and the SHA-1 of the whole key. Stores persist these names, so
-/// their format never changes.
+/// Many stores cannot use a key directly as a name: a key is any text of up to 512 bytes, in which
+/// case and trailing spaces matter. The returned name has at most 71 characters, all of them
+/// lowercase ASCII letters, digits or dashes. It consists of the first 30 characters of the key,
+/// converted to that alphabet, and the SHA-1 of the whole key. Stores persist these names, so their
+/// format never changes.
 ///
 /// Each record also contains its full key. So if two keys have the same hash, using the second key
 /// fails with a conflict error, and the keys never share a lock.

@@ -10,7 +10,8 @@ use lock_core::backend::{BackendError, BackendErrorKind, Moment, SharedRuntime};
 /// How many requests a backend sends at the same time. Each needs a connection of its own.
 pub const REQUESTS_AT_ONCE: usize = 32;
 
-/// The timeout of a request, unless an operation timeout cancels it earlier.
+/// The maximum time that a backend waits for the store's response to one request. If the lock's
+/// operation timeout is shorter, the caller stops waiting earlier.
 pub const REQUEST_LIMIT: Duration = Duration::from_secs(10);
 
 /// Runs `request` with the store client that `pool` currently holds. The request runs on `runtime`,

@@ -46,10 +46,11 @@ const RECHECK: Duration = Duration::from_secs(1);
 /// expired.
 #[derive(Debug, Clone, Copy)]
 pub struct Now {
-    /// The time that is recorded for a grant.
+    /// The timestamp to store with a grant, as a duration since 1970.
     pub wall: Duration,
-    /// The lower bound of new fencing tokens: a new token is at least this time in microseconds. So
-    /// tokens keep growing even if the state of the lock is lost.
+    /// A time since 1970 that serves as the lower bound of new fencing tokens. A new token is never
+    /// less than the number of microseconds in this value. So tokens keep growing even if the store
+    /// loses the state of the lock.
     pub token_floor: Duration,
 }
 
@@ -103,12 +104,15 @@ impl<T> Step<T> {
 }
 
 impl<N: Default> LockState<N> {
-    /// Applies an attempt to acquire the lock, or a hand-over of the lock, to this state.
+    /// Decides whether to grant an attempt, and updates the lock's state accordingly. The attempt
+    /// may be a hand-over, which replaces the entry of the previous holder.
     ///
-    /// If the store has a queue of waiters, `new_place` must return a `Place` (a position in that
-    /// queue) that sorts after all places that it returned earlier. When a waiter first finds the
-    /// lock busy, the response contains a new place, but the waiter is not added to the queue yet.
-    /// The waiter then subscribes to wake-ups, and enters the queue with its next attempt.
+    /// If the store has a queue of waiters, `new_place` must return a position in that queue (a
+    /// `Place`) that sorts after all positions that it returned before.
+    ///
+    /// A waiter needs two attempts to join the store's queue. The first attempt that finds the lock
+    /// busy only assigns it a place, so that it can subscribe to the wake-ups for that place. The
+    /// second attempt adds it to the queue.
     ///
     /// # Errors
     ///

@@ -11,9 +11,9 @@ use lock_core::backend::force::{
 use super::{Entry, LockState, Now, Step, Waiter, stranger};
 
 impl<N: Default> LockState<N> {
-    /// Describes the holders and the waiters. `wall` is the current time since 1970, and determines
-    /// the age of each holder. A store without a queue must replace the waiters in the result with
-    /// `None`.
+    /// Describes the holders and the waiters. `wall` is the current time since the Unix epoch, and
+    /// is used to compute the age of each holder. The result's `waiters` field is always `Some`. If
+    /// the store does not queue waiters, the caller must set that field to `None`.
     #[must_use]
     pub fn details(&self, wall: Duration) -> LockDetails {
         let holder = |entry: &Entry<N>| {

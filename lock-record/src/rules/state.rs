@@ -35,8 +35,8 @@ pub struct Entry<N> {
     pub remaining: Remaining,
     /// The time of the grant, since 1970. For information only.
     pub granted: Duration,
-    /// Whether the current operation has set `remaining`, by a grant or a renewal. The store must
-    /// then count the remaining time from the moment at which it writes the state.
+    /// Whether the current operation has granted or renewed this entry. If so, `remaining` is a new
+    /// ttl, and the store must count it from the moment at which it writes the entry.
     pub is_set: bool,
     /// Extra data that the store keeps with this entry.
     pub notes: N,
@@ -45,9 +45,10 @@ pub struct Entry<N> {
 /// Bounds of the time until an entry expires. The entry has expired if `most` is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Remaining {
-    /// The entry lasts at least this long.
+    /// A lower bound on the time until the entry expires.
     pub least: Duration,
-    /// The entry lasts at most this long. After this time, its holder no longer relies on it.
+    /// An upper bound of the time until the entry expires. Once this time has passed, the holder no
+    /// longer relies on the entry.
     pub most: Duration,
 }
 

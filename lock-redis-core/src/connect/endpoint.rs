@@ -46,8 +46,8 @@ pub struct Endpoint<S> {
     pub tls: bool,
     /// How long connecting may take.
     pub connect_timeout: Duration,
-    /// The source of the timeout for each login. That timeout grows after a login has timed out,
-    /// unless the user has set a connect timeout.
+    /// How long a login may take. The limit grows after a login has timed out, unless the user has
+    /// set a connect timeout.
     pub login_timeout: LoginTimeout,
     /// The backoff before the next login, after a login has failed because of a configuration
     /// error.

@@ -13,14 +13,16 @@ pub const DEFAULT_CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// that says it was never sent, instead of with an unknown outcome.
 pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 
-/// The default timeout for a reply from the server. A lock operation has a separate timeout, which
-/// `lock-core` lengthens while the server is slow. By default, that timeout never exceeds this one,
-/// so a slow reply is not abandoned while its caller still waits.
+/// The default timeout for a reply from the server.
+///
+/// `lock-core` has its own timeout for each lock operation, and by default raises it to at most 10
+/// s while the server is slow. This constant is just as long, so that the backend does not give up
+/// on a reply while `lock-core` still waits for it.
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The timeout for replies that the timeout of a lock operation does not cover: replies from a
-/// sentinel, and replies on the connection of an application's fred client. A response timeout set
-/// in the builder replaces it.
+/// The default timeout for a reply from a sentinel, and for a reply on the connection of an
+/// application's fred client. The timeout of a lock operation does not apply to these replies.
+/// Setting a response timeout in the builder overrides this default.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The default maximum number of concurrent subscriptions of a backend.

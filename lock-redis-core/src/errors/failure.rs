@@ -173,7 +173,8 @@ impl Failure {
         self.server_error().is_some_and(server_error::is_demoted)
     }
 
-    /// Whether the user may not send the command, or the server does not have it.
+    /// Whether the command is unavailable: the user has no permission to run it, or the server does
+    /// not know it.
     #[must_use]
     pub fn is_missing_command(&self) -> bool {
         self.has_code("NOPERM") || self.is_unknown_command()

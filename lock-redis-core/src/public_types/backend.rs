@@ -161,15 +161,18 @@ macro_rules! public_backend {
             /// of the responding sentinels report. It leaves an old primary within a second after
             /// most sentinels report the new one.
             ///
+            /// If sentinels fail or disagree:
+            ///
             /// - If no sentinel responds, the client keeps its connections, but cannot open new
             ///   ones.
-            /// - If half of the sentinels or more do not respond, the first connection takes half
-            ///   of the connect timeout, and switching to a new primary takes up to 7 s longer. A
-            ///   new client trusts the sentinels that do respond, although they may report an
-            ///   outdated primary.
-            /// - If equally many sentinels report each of two servers, and both servers claim to be
-            ///   the primary, requests fail with a transient error. If one of these servers does
-            ///   not respond, each new connection waits 5 s, so a lock with a ttl below 10 s can be
+            /// - If at least half of the sentinels do not respond, a new client waits for them for
+            ///   half of the connect timeout. It then trusts the others, which may report an
+            ///   outdated primary. Switching to a new primary also takes up to 7 s longer than
+            ///   usual.
+            /// - If the sentinels are evenly split between two servers, the client connects to
+            ///   both. If both claim to be the primary, requests fail with a transient error. If
+            ///   one does not respond, each new connection is delayed by half of the connect
+            ///   timeout (5 s by default). With that default, a lock with a ttl below 10 s can be
             ///   lost.
             ///
             /// With `min-replicas-to-write` on Redis 7 or later, a primary that is cut off from its
@@ -199,7 +202,8 @@ macro_rules! public_backend {
             /// While a slot migrates to another node, its held locks are renewed and released as
             /// usual. An attempt on a free lock may fail with a transient error.
             ///
-            /// A plain `redis://` URL reaches only one node, so calls for the locks of other nodes
+            /// If you pass a node's `redis://` URL to `connect` instead of using this method, the
+            /// backend talks only to that node. Calls for locks that are stored on other nodes then
             /// fail immediately.
             ///
             /// ```no_run
@@ -231,18 +235,18 @@ macro_rules! public_backend {
             /// for example after a failover. Choose a lifetime that exceeds the clock skew between
             /// your servers.
             ///
-            /// A grant can reserve extra fencing tokens for later hand-offs. Tokens are the
-            /// server's time in microseconds, so this puts the lock's fencing counter ahead of the
-            /// server's clock: by up to 64 µs, or by more if the lock is granted over 15,000 times
-            /// per second. Tokens can go backwards if the server loses its data before its clock
-            /// has caught up with the counter.
+            /// Tokens can go backwards if the server loses its data while a counter is ahead of the
+            /// server's clock. A token is a time in microseconds, and a grant reserves up to 64
+            /// tokens for hand-offs. So a counter is normally at most 64 µs ahead. It can get
+            /// further ahead if its lock is granted more than 15,000 times per second.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))
             }
 
             /// Generates fencing tokens without the server's clock, for servers that do not allow
-            /// `TIME` in scripts. The counters never expire.
+            /// `TIME` in scripts. Each lock's tokens then come only from a counter in Redis, which
+            /// never expires.
             ///
             /// With this option, fencing tokens start at 1. Shared locks are not supported, and
             /// waiters are not served in FIFO order.

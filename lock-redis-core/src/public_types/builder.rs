@@ -139,9 +139,9 @@ macro_rules! public_builder {
             /// Sets how many replicas must acknowledge a grant before it counts (`WAIT`). Default:
             /// 0.
             ///
-            /// If too few replicas acknowledge a grant within a tenth of the ttl, the grant is
-            /// undone and the attempt fails with a transient error. The wait is at most 0.95 s, or
-            /// half of the response timeout if you set one.
+            /// If too few replicas acknowledge a grant in time, the grant is undone and the attempt
+            /// fails with a transient error. The time limit is a tenth of the ttl, but at most 0.95
+            /// s. If you set a response timeout, half of that timeout replaces the 0.95 s.
             ///
             /// Waiting for replicas costs a second round trip per grant, and a second connection.
             /// Grants that are made while a `WAIT` is in progress wait for it to finish and then
@@ -170,10 +170,11 @@ macro_rules! public_builder {
             /// error if it supports neither. `DELEX` is tested only with a proxy that translates it
             /// for a Valkey server.
             ///
-            /// With native commands, the first attempt also tests whether the user may subscribe to
-            /// wake-ups, by subscribing once over another connection. The attempt waits for this
-            /// test for a tenth of the ttl, and at most one second. If the test takes longer and
-            /// finds a missing permission, a later attempt reports it.
+            /// With native commands, the first attempt also checks that the Redis user has the
+            /// permission to subscribe to wake-ups. It does so by subscribing once over another
+            /// connection. The attempt waits for the result for at most a tenth of the ttl or one
+            /// second, whichever is shorter. If the result arrives after that, a later attempt
+            /// reports a missing permission.
             ///
             /// Locks that use native commands have no fencing tokens, and always keep the ttl with
             /// which they were acquired. `extend`, `renew_for` and

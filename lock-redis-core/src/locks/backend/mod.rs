@@ -136,10 +136,11 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    /// Creates a backend with the settings of the application's `clients`, which `server` contains.
-    /// The backend opens its own connections with these settings. If those connections turn out to
-    /// use a different database or user than `clients`, it sends its requests through `clients`
-    /// instead. `server` must not be a cluster.
+    /// Creates a backend that opens its own connections to `server`. `server` must have the same
+    /// settings as the application's `clients`, and must not be a cluster.
+    ///
+    /// If the backend's connections turn out to use a different database or user than `clients`,
+    /// the backend sends its requests through `clients` instead.
     #[must_use]
     pub fn lent(clients: Vec<Box<dyn ApplicationClient>>, server: Deployment<C>) -> Self {
         let server = Arc::new(server);
