@@ -55,15 +55,20 @@ pub mod threaded;
 /// they open connections in background tasks, replace broken connections, and track the subscribers
 /// to wake-ups.
 ///
-/// A backend may resend a request if the first copy was not applied, or if a late copy cannot
-/// remove or shorten a holder's entry. If the store's client library may resend requests in any
-/// other case, the backend must declare [`Capabilities::resends`]. Any request can reach the store
-/// long after its connection broke.
+/// Any request can reach the store long after its connection broke. A backend may resend a request
+/// in two cases:
 ///
-/// When a call to the backend times out, lock-core drops its future, and only then retries the
-/// request. Attempts and renewals carry their timeout in the field `patience`. Before the drop,
-/// lock-core polls the future one last time. This lets [`Reconnecting`](kit::Reconnecting) report
-/// that a request that was still waiting for a connection was never sent.
+/// - The store did not apply the original request.
+/// - The request cannot remove or shorten a holder's entry, even if it arrives late.
+///
+/// If the store's client library may resend requests in any other case, the backend must declare
+/// [`Capabilities::resends`].
+///
+/// When a call to the backend times out, lock-core polls its future one last time and then drops
+/// it. A retry starts only after the drop. The last poll lets the connection helper
+/// [`Reconnecting`](kit::Reconnecting) report that the request was never sent, if it was still
+/// waiting for a connection. The backend can read the timeout of an attempt or a renewal from the
+/// request's `patience` field.
 ///
 /// Use the helpers in `kit` inside the future of the backend method, and not in a spawned task.
 /// They read the call's timeout, and whether it has expired, from a thread-local variable.
@@ -107,13 +112,13 @@ pub mod threaded;
 /// A request may reach the store late. To stay safe in that case, lock-core and
 /// [`Quorum`](crate::Quorum) need only two guarantees from a backend:
 ///
-/// - The ttl of an entry may start at any time from the call of the backend's method until the
-///   request takes effect. For example, it may start before the request reaches the store.
-/// - The result of a call must be true for every copy of the request that the backend sent. After
-///   the result "not applied", no copy may ever take effect. So if the first copy may have arrived
-///   and a retry fails, the backend must report an unknown outcome. After a successful
-///   [`Renew::Exactly`], no late copy of it may undo a later renewal. A backend that declares
-///   [`Capabilities::resends`] is exempt from this last rule.
+/// - An entry's ttl starts to count at some point between the call of the backend's method and the
+///   moment when the request takes effect. It may start before the request reaches the store.
+/// - If the backend sends a request more than once, the result that it reports must cover every
+///   copy. It may report "not applied" only if no copy can ever take effect. So if the first copy
+///   may have arrived and a retry fails, it must report an unknown outcome. After it has reported
+///   success for a [`Renew::Exactly`], no late copy of that request may undo a later renewal. A
+///   backend that declares [`Capabilities::resends`] is exempt from this last rule.
 ///
 /// Clients may disagree on when an entry has expired, but no client may consider it expired before
 /// its ttl has passed. A client that still considers the entry valid may renew it, as long as no
@@ -128,8 +133,9 @@ pub mod threaded;
 /// With [`Capabilities::shared`] or [`Capabilities::counted`], the store has one entry for each
 /// holder of a lock. A lock is free when its last entry has expired or was released.
 ///
-/// 1. Each holder and each attempt has a limit, [`AcquireRequest::at_most`]. An attempt is granted
-///    only if the lock has fewer holders than the smallest of these limits. Tests:
+/// 1. Each attempt sets a limit on the number of concurrent holders, [`AcquireRequest::at_most`].
+///    An attempt is granted only if the number of current holders is below its own limit, and below
+///    the limit of each of those holders. Tests:
 ///    `shared::readers_hold_it_together_and_never_with_a_writer`,
 ///    `shared::concurrent_readers_and_writers_do_not_meet`,
 ///    `counted::there_are_exactly_as_many_holders_as_allowed`,
@@ -142,8 +148,9 @@ pub mod threaded;
 /// 4. An attempt reserves fencing tokens only if the lock has no other holder. Otherwise its grant
 ///    has the same tokens as the other holders. Test:
 ///    `shared::readers_share_a_token_and_the_next_writer_gets_a_greater_one`.
-/// 5. With [`AcquireRequest::from`], the new owner replaces the owner in `from`, and inherits that
-///    owner's `at_most`. The other holders stay. Test: `shared::a_ticket_moves_one_reader`.
+/// 5. In a hand-over, the new owner replaces the owner named in [`AcquireRequest::from`], and
+///    inherits that owner's `at_most`. The other holders stay. Test:
+///    `shared::a_ticket_moves_one_reader`.
 /// 6. An inspection returns the holder with the entry that lasts longest, and the number of the
 ///    others in [`Holder::others`]. Test: `shared::an_inspection_counts_the_other_readers`.
 /// 7. When the lock becomes free, it is granted to as many waiters as it has room for, and not only
@@ -297,7 +304,7 @@ pub trait Wakeups: Debug + Send + Sync {
     async fn leave(&self, key: &LockKey, place: &Place) -> Result<(), BackendError>;
 }
 
-/// One subscription. Dropping it unsubscribes. Test:
+/// A subscription to the wake-ups of one lock. Dropping it unsubscribes. Test:
 /// `waiting::dropping_one_subscription_leaves_the_others`.
 #[async_trait]
 pub trait Wakeup: Debug + Send {

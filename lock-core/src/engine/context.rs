@@ -70,8 +70,9 @@ impl<L: Holding + Scheduled> Context<L> {
         // metrics recorder after `new` has run.
         #[cfg(feature = "metrics")]
         crate::telemetry::counters::register();
-        // Warn if the process has forked. It is enough to check when a runtime first uses this
-        // context, because the child process has a new runtime.
+        // Warn if the process has forked. This code runs only for a runtime that has not been seen
+        // before. That is enough to detect a fork, because the child process must create a new
+        // runtime.
         if self.process != std::process::id() {
             self.misuse.warn(Misuse::Forked);
         }

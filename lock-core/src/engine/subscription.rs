@@ -1,10 +1,12 @@
 //! The session of a waiter at the store: its place in the store's queue, and its subscription to
 //! wake-ups.
 //!
-//! Getting a place in the store's queue and subscribing to wake-ups both cost requests, and the
-//! place determines when this process is served. So both belong to the process's wait queue, and
-//! outlive a single caller. When a place is dropped, a background task removes it from the store,
-//! because an abandoned place would delay the waiters of other processes.
+//! The wait queue of the process keeps the place in the store's queue and the subscription to
+//! wake-ups, and passes them from one queue head to the next. This saves requests, and the process
+//! does not lose its turn at the store.
+//!
+//! When a place is dropped, a background task removes it from the store. An abandoned place would
+//! delay the waiters of other processes.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -25,8 +27,8 @@ use crate::types::key::LockKey;
 #[derive(Default)]
 pub(crate) struct StoreSession {
     pub(crate) place: Option<PlaceGuard>,
-    /// Whether the last busy response said that the store serves this waiter in FIFO order. Some
-    /// stores do that for individual waiters, although they cannot guarantee it for all. See
+    /// Whether the last busy response said that this waiter is in a FIFO queue at the store. A
+    /// store that does not guarantee FIFO order in general may still queue some waiters. See
     /// [`Busy::is_queued`](crate::backend::Busy::is_queued).
     pub(crate) is_queued: bool,
     pub(crate) subscription: Subscription,
@@ -35,8 +37,9 @@ pub(crate) struct StoreSession {
     /// How long flow control (`client/window.rs`) delayed the queue head's latest attempt because
     /// the store was slow.
     pub(crate) queued: Duration,
-    /// How long the store may delay its response to the next attempt, while it waits for the lock
-    /// to become free. It is `None` unless that attempt follows a wake-up.
+    /// The longest time for which the store may hold back its response to the next attempt, in
+    /// order to grant the lock as soon as it is free. This is `Some` only if the waiter has just
+    /// received a wake-up.
     pub(crate) park_for: Option<Duration>,
 }
 
@@ -45,20 +48,22 @@ pub(crate) struct StoreSession {
 pub(crate) enum Subscription {
     #[default]
     NotTried,
-    /// The store is slow to confirm the subscription. A task waits for the confirmation while the
-    /// waiter polls.
+    /// The store has not confirmed the subscription yet. A background task waits for the
+    /// confirmation, and the waiter polls the lock in the meantime.
     Pending(AbortOnDrop<Self>),
     /// Subscribing failed or timed out at this time.
     Failed(Moment),
-    /// The subscription is active. The second field is the place in the store's queue for which it
-    /// was made.
+    /// The subscription is active. The second field is the place that the waiter had in the store's
+    /// queue when it subscribed. If that place changes, the waiter must subscribe again.
     Active(Box<dyn Wakeup>, Option<Place>),
 }
 
 impl Subscription {
-    /// Waits for a wake-up. If `listens` is false, the wake-ups of an active subscription are
-    /// ignored. The method also returns when the store confirms a pending subscription, regardless
-    /// of `listens`, because the waiter may have missed a release just before that confirmation.
+    /// Waits for a wake-up. If `listens` is false, wake-ups are ignored.
+    ///
+    /// If the store has not confirmed the subscription yet, this method returns when the
+    /// confirmation arrives, even if `listens` is false. The waiter must then check the lock again,
+    /// because it may have missed a release before the confirmation.
     pub(crate) async fn woken(&mut self, listens: bool) {
         match self {
             Self::Active(wakeup, _) if listens => return wakeup.notified().await,
@@ -83,9 +88,9 @@ pub(crate) struct PlaceGuard {
     key: LockKey,
     op_timeout: Duration,
     is_owned: bool,
-    /// Makes a shutdown wait while the waiter has its place in the store's queue. The guard's
-    /// `Drop` counts the request that removes the place as in flight before this field is dropped.
-    /// So the shutdown waits for that request too.
+    /// Makes a shutdown wait until this `PlaceGuard` is dropped. The shutdown also waits for the
+    /// request that removes the waiter from the store's queue: `PlaceGuard::drop` registers that
+    /// request before this field is dropped.
     _counted: Call<Arc<InFlight>>,
 }
 
@@ -93,9 +98,9 @@ impl StoreSession {
     /// How long the store must keep the waiter's place in its queue after an attempt. The time must
     /// be long enough for the waiter's next attempt to arrive.
     ///
-    /// The result is 1 s for the delay between attempts, plus twice the duration of the last
-    /// attempt, in case the next one is slower. That duration includes any time that flow control
-    /// held the attempt back.
+    /// The result is twice the duration of the last attempt, plus 1 s. The doubling allows for a
+    /// slower next attempt, and the extra second covers the delay between attempts. An attempt's
+    /// duration includes any time that the client delayed it because the store was slow.
     ///
     /// The result is clamped to between 3 and 30 s. The upper limit bounds how long a frozen waiter
     /// can block the waiters behind it.
@@ -120,9 +125,9 @@ impl StoreSession {
     ) {
         match (self.place.as_mut(), returned) {
             (Some(kept), Some(place)) if kept.place == place => {
-                // Dropping `kept` spawns a task that leaves the store's queue. Make that task run
-                // on this waiter's runtime, because `kept` may come from a previous queue head on
-                // another runtime.
+                // This waiter may have inherited its place in the store's queue from a previous
+                // queue head on another runtime. Make sure that the task that later removes the
+                // place is spawned on this waiter's runtime.
                 kept.runtime = runtime.clone();
             }
             (_, Some(place)) => {
@@ -140,10 +145,12 @@ impl StoreSession {
         }
     }
 
-    /// Forgets the waiter's place in the store's queue, because the store removes that place when
-    /// it grants the lock. Also drops a subscription that is tied to that place or is still
-    /// pending. The next queue head gets a different place, and could miss its wake-ups if it
-    /// inherited that subscription.
+    /// Records that the lock was granted. A grant removes the waiter from the store's queue, so
+    /// this method forgets the waiter's place in that queue.
+    ///
+    /// It also drops the subscription to wake-ups, if that was made for a specific place or is not
+    /// confirmed yet. The next queue head gets a different place, so it could miss wake-ups if it
+    /// reused the subscription.
     pub(crate) fn granted(&mut self) {
         self.forget_place();
         if matches!(

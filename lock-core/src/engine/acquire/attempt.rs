@@ -47,14 +47,15 @@ pub(super) struct FailedAttempt {
     pub(super) failure: AttemptFailure,
     /// How long the request took.
     pub(super) latency: Duration,
-    /// The time after which the store advises to try again.
+    /// The delay before the next attempt that the store suggested in its busy response.
     pub(super) recheck: Option<Duration>,
-    /// Whether the backend was already collecting wake-ups for this waiter before the attempt. If
-    /// so, a later subscription also delivers the wake-ups since the attempt. The waiter then
-    /// cannot miss a release, and need not retry immediately after it subscribes.
+    /// Whether the backend was already listening for this waiter's wake-ups when the attempt was
+    /// sent. If so, the waiter receives every wake-up since the attempt, even if it subscribes
+    /// later. It cannot miss a release, so it need not retry immediately after it subscribes.
     pub(super) listening: bool,
-    /// Resolves when the release of the entry that this attempt may have created has got a response
-    /// or has failed. `None` if the attempt cannot have created an entry.
+    /// If this attempt may have created an entry, a release is sent to remove it. This receiver
+    /// resolves when that release gets a response or fails. It is `None` if the attempt cannot have
+    /// created an entry.
     pub(super) released: Option<oneshot::Receiver<()>>,
     pub(super) head: Option<QueueHead>,
 }
@@ -68,9 +69,9 @@ struct PendingAttempt {
     owner: Owner,
     from: Option<Owner>,
     at_most: u32,
-    /// Whether the caller waits if the lock is busy. Only a waiting caller's attempt may use this
-    /// process's place in the store's queue. Any other attempt would take that place away from the
-    /// next waiter.
+    /// Whether the caller waits if the lock is busy. The waiters of this process share one place in
+    /// the store's queue, and an attempt uses that place only if this flag is set. A caller that
+    /// tries only once must not use up the place, because the next waiter needs it.
     waits: bool,
     wait_kind: WaitKind,
     /// How long the lease may *linger*: keep its entry after the guard is released, so that the
@@ -130,12 +131,12 @@ impl Acquirer<'_> {
 
     /// Returns the timeout of an attempt.
     ///
-    /// The timeout is normally one operation timeout. While the store is slow, a caller that
-    /// retries gets a longer one. The attempt may still exceed the caller's time limit for
-    /// acquiring the lock by at most one operation timeout.
+    /// An attempt normally gets one operation timeout. While the store is slow, it gets longer if
+    /// its caller retries failed attempts. The longer timeout is capped: it ends at most one
+    /// operation timeout after the caller's time limit for acquiring the lock.
     ///
-    /// If the caller is the queue head, it records the longer timeout in its wait queue. Otherwise,
-    /// the other waiters would consider it stalled and replace it.
+    /// A queue head also records the longer timeout in its wait queue, so that the other waiters do
+    /// not consider it stalled and replace it during the attempt.
     fn begin_attempt(
         &self,
         head: Option<&QueueHead>,
@@ -291,9 +292,10 @@ impl PendingAttempt {
         budget: Budget,
     ) -> impl Future<Output = Outcome<Attempt>> {
         let options = &self.options;
-        // Each hand-off uses up a fencing token. Reserve extra tokens only if a hand-off is likely:
-        // the next waiter could accept this lease, or the lease may be kept briefly after its
-        // release for a later caller.
+        // An attempt can reserve extra fencing tokens, because each later hand-off needs one.
+        // Reserve them only if a hand-off is likely. That is the case if the next waiter could
+        // accept this lease, or if the lease may be kept briefly after its release, for a later
+        // caller.
         let expects_handoff = head.as_mut().is_some_and(|head| {
             head.next_waiter_satisfies(|next| next.allow_handoff(options, &self.owner))
         });
@@ -333,8 +335,8 @@ impl PendingAttempt {
         )
     }
 
-    /// Stores the waiter's place in the store's queue, which a busy response contained, in `head`.
-    /// The waiter's next attempt then uses the same place.
+    /// A busy response can assign the waiter a place in the store's queue. This method saves that
+    /// place in `head`, so that the waiter's next attempt keeps it.
     fn keep_place(&self, head: &mut QueueHead, place: Option<Place>, is_queued: bool) {
         if place.is_none() && (head.session.is_none() || !self.waits) {
             return;

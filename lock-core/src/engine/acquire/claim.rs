@@ -1,5 +1,6 @@
-//! Claims, which keep a waiter outside the store's queue from starving. A *claim* is a helper entry
-//! with which a waiter asks other processes to let it acquire the lock next.
+//! Claims prevent the starvation of waiters that the store does not queue. A *claim* is an extra
+//! entry that a waiter creates in the store. It asks other processes to let that waiter acquire the
+//! lock next.
 //!
 //! A process that acquires a lock in a loop can starve a high-latency waiter: after each release,
 //! the process has the lock again before the waiter's attempt arrives. A store without a queue does
@@ -25,8 +26,9 @@
 //! 800 ms. The waiter then gets the lock within `4 s + 2 * hold time + 6 * round trip`. The hold
 //! time is how long the other process holds the lock each time.
 //!
-//! The wait can be longer if the other process has a latency above 30 ms. Its interval between
-//! checks for claims then grows from 1 s to at most 10 s.
+//! A waiter can take longer to get the lock if the process that keeps acquiring it has a round-trip
+//! time above 30 ms. That process then checks for claims less often: the interval grows with its
+//! round-trip time, from 1 s to at most 10 s.
 //!
 //! A claim to get the lock next has a cost: the other processes hold back, so the lock stays unused
 //! until the next attempt of the waiter that made the claim. This can take a second. If that waiter
@@ -35,17 +37,17 @@
 //!
 //! # When a claim does not help
 //!
-//! - Claims to get the lock next work only between callers of `acquire` on an exclusive lock.
-//!   `try_acquire` and other libraries ignore them.
-//! - A caller stops yielding to a claim when it reaches its time limit. A caller with limited
-//!   retries yields for only one retry delay.
+//! - A claim asks other processes to let a waiter acquire the lock next. It works only between
+//!   callers of `acquire` on an exclusive lock. `try_acquire` and other libraries ignore claims.
+//! - A caller delays its attempt for another waiter's claim only until its own timeout. A caller
+//!   with a limited number of retries waits for only one retry delay.
 //! - A process checks for claims only after it has held the lock twice, so a stream of short-lived
-//!   processes can starve a waiter. The exception is a process that waits in the store's queue on
-//!   MySQL or etcd, because these backends check for claims themselves.
-//! - A waiter makes no claim if it gets no wake-ups and its retry delay can exceed one second, or
-//!   if the lock's key, including the prefix, exceeds 495 bytes.
-//! - A waiter makes a claim only after it has seen the holder change. It cannot see that if the
-//!   store reports neither an `id` nor a fencing token in [`Holder`].
+//!   processes can starve a waiter. This does not apply to a process that waits in the store's
+//!   queue on MySQL or etcd, because these backends check for claims themselves.
+//! - A waiter makes no claim if it gets no wake-ups and its retry delay can exceed one second.
+//! - A waiter makes no claim if the lock's key, including the prefix, exceeds 495 bytes.
+//! - A waiter makes a claim only after it has seen the holder change. To see a change, it needs the
+//!   store to report an `id` or a fencing token in [`Holder`].
 
 use std::num::NonZeroU32;
 use std::pin::pin;
@@ -76,9 +78,9 @@ use crate::types::owner::Owner;
 const TTL: Duration = Duration::from_secs(3);
 
 /// The longest delay between two requests that create or renew a waiter's claim (the entry that
-/// asks for the lock next). Each delay is a random 50 to 100 % of this value. A waiter with low
-/// latency therefore sends these requests about as often as one with high latency, and both have a
-/// similar chance to create the next claim.
+/// asks for the lock next). Each delay is a random 50 to 100 % of this value, regardless of the
+/// waiter's latency. So waiters with low and high latency have a similar chance to create the next
+/// claim.
 const MAX_REQUEST_INTERVAL: Duration = Duration::from_millis(750);
 
 /// The longest retry delay of a waiter that has a claim (an entry that asks for the lock next). The
@@ -108,7 +110,8 @@ pub(super) struct Claimant {
     seen: Option<(GrantId, Deadline)>,
     /// When the waiter last saw that the store has granted the lock to another caller.
     overtaken_at: Option<Moment>,
-    /// The channel to the [`ClaimTask`]. Each message lets that task send one request to the store.
+    /// The channel to the background task ([`ClaimTask`]) that asks other processes to let this
+    /// waiter acquire the lock next. Each message lets that task send one request to the store.
     task: Option<watch::Sender<()>>,
 }
 
@@ -127,10 +130,10 @@ impl Claimant {
         if std::mem::replace(last, grant) != grant {
             self.overtaken_at = Some(now);
         }
-        // A candidate in an election stops asking to get the lock next (it releases its claim) once
-        // the leader has not changed for a ttl. A leader may stay for months, and renewing a claim
-        // costs a write each second. All other waiters keep their claims, because they could starve
-        // without them.
+        // A waiter in a leader election releases its claim (its request to get the lock next) once
+        // the leader has not changed for one ttl. A leader may hold the lock for months, and
+        // renewing the claim would cost one write per second for all that time. Other waiters keep
+        // their claims, because they could starve without them.
         let is_settled = |at: Moment| at.until(&now) >= acquirer.options.ttl();
         if acquirer.options.is_candidate() && self.overtaken_at.is_some_and(is_settled) {
             self.overtaken_at = None;
@@ -148,8 +151,9 @@ impl Claimant {
     }
 }
 
-/// A background task that creates, renews and releases one waiter's claim (the entry that asks for
-/// the lock next). It is a separate task so that these requests do not delay the waiter's attempts.
+/// A background task that creates, renews and releases one waiter's *claim*. A claim is an entry
+/// that asks other processes to let this waiter acquire the lock next. The task runs separately
+/// from the waiter, so that its requests do not delay the waiter's attempts.
 struct ClaimTask {
     call: InFlightCall,
     schedule: Arc<Schedule>,
@@ -179,9 +183,9 @@ impl ClaimTask {
         self.call.get()
     }
 
-    /// Waits until the waiter tells this background task to create or renew the waiter's claim (the
-    /// entry that asks for the lock next). Returns `false` if the waiter no longer needs the claim,
-    /// or if a shutdown has begun.
+    /// Waits for the waiter's next signal to create or renew its *claim*. A claim is an entry that
+    /// asks other processes to let this waiter acquire the lock next. Returns `false` if the waiter
+    /// no longer needs a claim, or if a shutdown has begun.
     async fn next_message(&self, waiter: &mut watch::Receiver<()>) -> bool {
         let message = self.store().unless_closed(pin!(waiter.changed())).await;
         matches!(message, Some(Ok(())))
@@ -220,16 +224,17 @@ impl ClaimTask {
 }
 
 impl Acquirer<'_> {
-    /// Whether this process uses *claims*: entries with which a starving waiter asks other
-    /// processes to let it acquire the lock next. Claims are needed if the store has no usable
-    /// queue, or if some waiters may be outside that queue.
+    /// Whether this process uses *claims*. A claim is an entry that a starving waiter writes to ask
+    /// other processes to let it acquire the lock next. Claims are needed unless all waiters take
+    /// turns through a FIFO queue in the store.
     pub(super) fn respects_claims(&self) -> bool {
         self.context.store.capabilities.unqueued_waiters || !self.context.queues.is_in_order()
     }
 
-    /// Waits while a waiter of another process has a claim, which asks to get the lock next.
-    /// Returns early at the time limit of the caller's wait, which began at `start`. If the caller
-    /// has a limited number of retries, it waits here for at most one retry delay.
+    /// Lets a waiter of another process go first if it has a *claim*: a request to get the lock
+    /// next. Waits until that claim ends, but not beyond the caller's wait limit, which counts from
+    /// `start`. If the caller has a limited number of retries, this method also waits no longer
+    /// than one retry delay.
     pub(super) async fn yield_to_claim(
         &self,
         head: &mut QueueHead,

@@ -59,8 +59,8 @@ pub(crate) struct Acquirer<'a> {
     counter: Option<&'a RetryCounter>,
 }
 
-/// The result of a waiter's try to take over the lease that the previous holder in this process has
-/// offered to it.
+/// The result of a hand-off: whether the waiter accepted the lease that the previous holder offered
+/// to it.
 enum Handoff {
     Accepted(NewLease),
     /// The waiter cannot use the lease, and is back at its original position in the wait queue.
@@ -104,8 +104,8 @@ impl<'a> Acquirer<'a> {
         Keys::of(self.key, self.resolved.names_key())
     }
 
-    /// Makes this acquirer tell `counter` whenever a retry delay begins, so that `counter` can
-    /// count the retries across several waits.
+    /// Reports the start of each retry delay to `counter`. A call that acquires a set of locks uses
+    /// one counter for the whole set, because its retry limit applies to all locks together.
     pub(crate) fn counting(mut self, counter: &'a RetryCounter) -> Self {
         self.counter = Some(counter);
         self
@@ -117,8 +117,9 @@ impl<'a> Acquirer<'a> {
             .await
     }
 
-    /// Tries once, for a caller that waits for a set of locks and does its own retries. While the
-    /// store is slow, the attempt gets a longer timeout than usual.
+    /// Makes one attempt to acquire the lock. This is for a caller that acquires several locks
+    /// together and does its own retries. If the store is currently slow, the attempt gets a longer
+    /// timeout than usual.
     pub(crate) async fn try_in_batch(&self) -> Result<NewLease, LockError> {
         self.run(|start| self.attempt_once(Purpose::Batch, start))
             .await
@@ -215,10 +216,14 @@ impl<'a> Acquirer<'a> {
         boxed(self.retry_until_granted(start, next)).await
     }
 
-    /// The retry loop. It sleeps after each failed attempt. Before each attempt, it waits until the
-    /// caller is the queue head. The head then accepts a hand-off if one is offered, and otherwise
-    /// sends the attempt. A new head may first let a starving waiter of another process acquire the
-    /// lock (see `claim.rs`).
+    /// Retries until the caller gets the lock or gives up. Each round has these steps:
+    ///
+    /// 1. Wait until the caller is the queue head.
+    /// 2. If the previous holder offers a hand-off, accept it.
+    /// 3. Otherwise send an attempt, and sleep if it is not granted.
+    ///
+    /// Before its first attempt, a new head may let a starving waiter of another process acquire
+    /// the lock (see `claim.rs`).
     async fn retry_until_granted(
         &self,
         start: Moment,
@@ -274,8 +279,9 @@ impl<'a> Acquirer<'a> {
             let now = Moment::now();
             let timeout = self.resolved.op_timeout();
             ready_at = Some(now);
-            // If this task was polled late, another waiter may have replaced it as the queue head.
-            // In that case, the task returns to its original position in the wait queue.
+            // Check that this task is still the queue head. If the runtime did not run it for too
+            // long, another waiter may have taken over. This task then returns to its original
+            // position in the wait queue.
             next = NextStep::Attempt(if head.heartbeat(now, timeout, false) {
                 Entered::Head(head)
             } else {
@@ -292,8 +298,10 @@ impl<'a> Acquirer<'a> {
         let requirements = self.requirements();
         let now = Moment::now();
         let accepted = head.lease.as_ref().and_then(|lease| {
-            // The previous holder checked the hand-off limits (`LocalHandoff`) only for the waiter
-            // that it chose. If this task has replaced that waiter, check this task's limits now.
+            // Each waiter limits the number and the total duration of consecutive hand-offs
+            // (`LocalHandoff`). The previous holder checked the limits of the waiter to which it
+            // offered the lease. If that waiter stalled and this task took its place, this task's
+            // limits still need to be checked.
             let is_allowed = !head.took_over || lease.allows_handoff_to(&requirements, now);
             let matches = requirements.match_lease(lease.options(), lease.owner());
             if !is_allowed || !matches {
@@ -302,9 +310,9 @@ impl<'a> Acquirer<'a> {
             lease.accept(&self.schedule, self.key, self.resolved, self.linger(), now)
         });
         let Some((call, lease)) = accepted else {
-            // This caller cannot use the lease that was handed off, so it returns to the wait
-            // queue. Dropping `head` in `requeue` offers the lease to another waiter, or releases
-            // it if no waiter can take it.
+            // This caller cannot use the lease that was handed off to it, so it stops being the
+            // queue head and waits again. The lease is then offered to another waiter, or released
+            // if no waiter can take it.
             return Ok(Handoff::Requeued(head.requeue(timeout, requirements)));
         };
         head.lease = None;
@@ -339,9 +347,9 @@ impl<'a> Acquirer<'a> {
     /// How long this caller's lease may *linger* if the lock is contended: keep its entry after the
     /// guard is released, so that the next caller in this process can get a hand-off.
     fn linger(&self) -> Duration {
-        // A lease that keeps its entry after the guard is released must remove that entry later,
-        // possibly after the holder's tokio runtime has shut down. So allow this only if the
-        // backend works on any runtime.
+        // Let a lease keep its entry after the guard is released only if the backend works on any
+        // tokio runtime. The entry must be removed later, and the holder's runtime may have shut
+        // down by then.
         let any_runtime = self.context.store.capabilities.any_runtime;
         if any_runtime && !self.is_shared() && self.resolved.guard() == GuardPolicy::Release {
             self.options.local_handoff().linger()

@@ -27,7 +27,8 @@ pub(super) fn parking_time(options: &ResolvedOptions, round_trip: Duration) -> D
     share.min(MAX_PARKING)
 }
 
-/// The event that ends a delay, unless a wake-up comes first.
+/// The event that ends the queue head's delay before its next attempt, unless a wake-up arrives
+/// first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum WakeReason {
     /// The caller's time limit for acquiring the lock is reached.
@@ -55,18 +56,20 @@ pub(super) struct Situation {
     /// long.
     pub(super) has_claim: bool,
     pub(super) has_wakeups: bool,
-    /// The delay before the next attempt that the store suggested in its busy response.
+    /// How long to wait before the next attempt, as suggested by the store when it reported the
+    /// lock as busy.
     pub(super) recheck: Option<Duration>,
-    /// The time after which the holder's entry should have expired.
+    /// The time left until the holder's entry is expected to expire.
     pub(super) expiry: Option<Duration>,
     /// The time left until the wait's limit.
     pub(super) time_left: Option<Duration>,
 }
 
 impl Situation {
-    /// Returns the delay before the next attempt, and the reason for that delay. `regular` and
-    /// `reason` are the defaults, which come from the caller's options. The fields of `self` can
-    /// shorten or lengthen the delay.
+    /// Returns the delay before the next attempt, and the reason for that delay. The result is
+    /// normally `regular` and `reason`, which come from the caller's options. The conditions in
+    /// `self` can override them: for example, the delay is shorter if the holder's entry is about
+    /// to expire, and longer after a permanent error.
     pub(super) fn pause(&self, regular: Duration, reason: WakeReason) -> (Duration, WakeReason) {
         let regular = self
             .preferred

@@ -44,9 +44,9 @@ impl Acquirer<'_> {
     /// releasing the lock, the caller first waits for that release, for at most one operation
     /// timeout.
     ///
-    /// On success, the caller normally may send its attempt to the store. But if the previous
-    /// holder has kept its lease for a hand-off (`with_linger`), the caller may get that lease
-    /// instead.
+    /// Returns either the permission to send one attempt to the store, or a lease that makes the
+    /// attempt unnecessary. The caller can get a lease if the previous holder in this process has
+    /// kept it for a hand-off (`with_linger`).
     pub(super) async fn enter_once(&self, start: Moment) -> Result<Admission, AttemptFailure> {
         let mut now = start;
         let timeout = self.resolved.op_timeout();
@@ -77,8 +77,10 @@ impl Acquirer<'_> {
 
     /// Waits at most `limit` for another task of this process to finish releasing the lock.
     ///
-    /// That task may have postponed its release to allow a hand-off (`with_linger`). In that case,
-    /// its lease is handed off to the caller now if possible, and is released otherwise.
+    /// With `with_linger`, the previous holder postpones its release to allow a hand-off. Such a
+    /// postponed release does not keep the caller waiting. The caller takes over the lease if it
+    /// has also enabled `with_linger` and can use that lease. Otherwise the lease is released
+    /// immediately.
     async fn enter_after_release(
         &self,
         start: Moment,
@@ -88,9 +90,9 @@ impl Acquirer<'_> {
         let timeout = self.resolved.op_timeout();
         let mut requirements = self.requirements();
         if self.linger().is_zero() {
-            // A hand-off would let this caller, which tries only once, get ahead of the waiters of
-            // other processes. So allow a hand-off only if the caller has opted in with
-            // `with_linger`.
+            // A caller that tries only once gets a hand-off only if it has opted in with
+            // `with_linger`. The reason is fairness: a hand-off lets the caller get ahead of the
+            // waiters of other processes.
             requirements.handoff = LocalHandoff::never();
         }
         let mut entered = queues.enter_or_enqueue(self.key, start, timeout, requirements);
@@ -104,9 +106,9 @@ impl Acquirer<'_> {
             let left = limit.saturating_sub(start.until(&now));
             let offered = timer::timeout(left, pin!(waiter.offered())).await;
             if offered.is_none() && was_requeued {
-                // Report a timeout rather than a busy lock, because nobody is known to hold the
-                // lock. The caller was only waiting for the release of a handed-off lease that it
-                // could not use, and the store did not respond in time.
+                // The caller was handed a lease that it could not use, and has been waiting for the
+                // store to release that lease. The store did not respond in time. Nobody is known
+                // to hold the lock, so report a timeout rather than a busy lock.
                 let error = BackendError::no_answer("release", limit);
                 return Err(AttemptFailure::Error(LockError::from_backend(
                     self.key, error,

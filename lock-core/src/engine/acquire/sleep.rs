@@ -1,4 +1,4 @@
-//! The waits of a queue head between two attempts. It may wait for:
+//! Implements the queue head's waiting between two attempts. The head may wait for:
 //!
 //! - the release that cleans up after its last attempt, if that attempt may have left an entry,
 //! - a subscription to wake-ups,
@@ -77,9 +77,11 @@ impl<'a> Sleeper<'a> {
         }
     }
 
-    /// Ends the sleep between two attempts, and gives the `QueueHead` back to the caller. Also
-    /// returns the permit to send a request to a slow store, if one was acquired during the sleep.
-    /// The next attempt uses that permit.
+    /// Ends the sleep between two attempts, and returns what the next attempt needs:
+    ///
+    /// - The `QueueHead`, which allows the caller to send attempts for this lock.
+    /// - A permit from the semaphore that limits concurrent requests to a slow store, if the caller
+    ///   acquired one during the sleep.
     pub(super) fn finish(self) -> (QueueHead, Option<RequestPermit>) {
         (self.head, self.permit)
     }
@@ -98,12 +100,14 @@ impl<'a> Sleeper<'a> {
         timer::timeout(self.begin_request(), released).await;
     }
 
-    /// Subscribes to wake-ups, and returns whether a new subscription is active. Does nothing if a
-    /// subscription is pending, has failed recently, or is already active for the waiter's current
-    /// place in the store's queue.
+    /// Subscribes to wake-ups. Returns `true` if this call has made a new subscription active.
     ///
-    /// A slow store gets a limited number of concurrent requests, so this method may first wait for
-    /// a permit. An attempt that follows immediately reuses that permit.
+    /// Does nothing if a subscription is pending or has failed recently. An active subscription is
+    /// replaced only if the waiter's place in the store's queue has changed.
+    ///
+    /// If the last attempt was slow, this method first waits for a permit from the semaphore that
+    /// limits concurrent requests to the store. An attempt that immediately follows the
+    /// subscription reuses that permit.
     pub(super) async fn subscribe(&mut self) -> Result<bool, LockError> {
         if !self.store().has_wakeups() {
             return Ok(false);
@@ -114,9 +118,9 @@ impl<'a> Sleeper<'a> {
         let has_failed = matches!(session.subscription, Subscription::Failed(_));
         match &session.subscription {
             Subscription::NotTried => {}
-            // Retry a failed subscription only after `RESUBSCRIBE_AFTER`, even if the waiter's
-            // place in the store's queue has changed. Each try can hang, and would then delay the
-            // waiter's next attempt.
+            // After a failed subscription, always wait for `RESUBSCRIBE_AFTER` before subscribing
+            // again. The request to subscribe can hang, which would delay the waiter's next attempt
+            // to acquire the lock.
             Subscription::Failed(when) if when.elapsed() > RESUBSCRIBE_AFTER => {}
             // The waiter has a new place in the store's queue, so it subscribes again and then
             // retries immediately. Wait briefly first, so that a store that returns a new place for
@@ -156,8 +160,9 @@ impl<'a> Sleeper<'a> {
         let poll_after = if self.needs_permit {
             Duration::MAX
         } else {
-            // Subscribing may need a new connection. Add time for the round trips of its login, so
-            // that even a waiter with high latency is subscribed before its next attempt.
+            // Subscribing may need a new connection, so extend the wait for the subscription by the
+            // round trips of a login. Then even a waiter with high latency is subscribed before its
+            // next attempt.
             let login = self.session().round_trip.saturating_mul(8);
             divide(self.acquirer.resolved.op_timeout(), 4).saturating_add(login)
         };
@@ -167,14 +172,17 @@ impl<'a> Sleeper<'a> {
         Ok(self.has_wakeups())
     }
 
-    /// Sleeps for `pause`. If the last attempt was slow, the queue head then also waits for a
-    /// request permit, which limits concurrent requests to the store.
+    /// Sleeps for `pause`. If the last attempt was slow, then also waits for a permit to send the
+    /// next request. These permits limit the number of concurrent requests to a slow store.
     ///
-    /// If `listens` is set, a wake-up ends all waiting early. The lock is then probably free, and
-    /// the store may be reserving it for this waiter.
+    /// If the argument `listens` is `true`, a wake-up interrupts both the sleep and the wait for
+    /// the permit. After a wake-up the lock is probably free, and the store may be reserving it for
+    /// this waiter.
     ///
-    /// Returns whether a wake-up arrived. Set `had_spurious_wakeup` if the previous wake-up did not
-    /// lead to a grant. A new wake-up is then followed by a short delay, so that continuous
+    /// Returns whether a wake-up arrived.
+    ///
+    /// Set `had_spurious_wakeup` if the previous wake-up did not lead to a grant. If another
+    /// wake-up arrives, this method then waits briefly before it returns, so that continuous
     /// wake-ups cannot cause a busy loop.
     pub(super) async fn pause(
         &mut self,
@@ -199,8 +207,9 @@ impl<'a> Sleeper<'a> {
         Ok(true)
     }
 
-    /// Waits for a flow-control permit if the last attempt was slow. These permits limit the
-    /// concurrent requests to the store.
+    /// If the last attempt got a slow response, waits for a semaphore permit before the next
+    /// attempt. The semaphore limits concurrent requests, so that retries do not overload a slow
+    /// store.
     ///
     /// The wait ends without a permit if a wake-up arrives. It also ends at the caller's time
     /// limit, because the queue head always sends one last attempt before it gives up. Returns

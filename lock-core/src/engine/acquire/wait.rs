@@ -33,9 +33,9 @@ const RECHECK_JITTER: f64 = 0.25;
 /// The maximum delay between attempts when the holder's entry should already have expired.
 const MAX_EXPIRY_PAUSE: Duration = Duration::from_secs(1);
 
-/// Slows down polling during a long wait, on a store that declares a preferred polling interval.
-/// The waiter sleeps for this fraction of the time that it has waited so far, or for the preferred
-/// interval if that is longer. The delay stops growing once the wait has lasted one ttl.
+/// A waiter's polling interval, as a fraction of the time that it has waited so far, counting at
+/// most one ttl. A waiter therefore polls less often during a long wait. This applies only if the
+/// store declares a preferred polling interval, which serves as the minimum.
 const PREFERRED_PAUSE_SHARE: f64 = 1.0 / 6.0;
 
 /// A wait counts as [short](WaitKind::Short) if the caller's time limit is at most this long. Each
@@ -59,8 +59,8 @@ pub(super) struct RetryLoop<'a> {
     start: Moment,
     time_limit: Option<Duration>,
     delays: Delays,
-    /// When the retry policy allows the next attempt, as the time since `start`. `None` while no
-    /// retry delay is in progress.
+    /// When the retry policy allows the next attempt, measured from the start of the wait. `None`
+    /// while no retry delay is in progress.
     next_retry: Option<Duration>,
     /// The minimum delay while waiting for the holder's entry to expire. It doubles each time that
     /// the entry outlives its reported expiry, which prevents a busy loop.
@@ -70,8 +70,9 @@ pub(super) struct RetryLoop<'a> {
     had_spurious_wakeup: bool,
     claimant: Claimant,
     refusal: Refusal,
-    /// The permit for the next attempt, from the semaphore that limits concurrent requests to a
-    /// slow store. `None` if the caller sends that attempt without a permit.
+    /// The permit that the waiter has acquired for its next attempt, if any. After a slow attempt,
+    /// a waiter asks for a permit from a semaphore, which limits the concurrent requests to the
+    /// store.
     pub(super) permit: Option<RequestPermit>,
     pub(super) outage: Retrying<'a>,
 }
@@ -120,10 +121,10 @@ impl<'a> RetryLoop<'a> {
         mut waiter: QueuedWaiter,
     ) -> Result<QueueHead, LockError> {
         let retry = self.acquirer.options.retry();
-        // A waiter may replace a queue head that sleeps much longer than the waiter itself would.
-        // But if the store sets a polling interval, a waiter with the default retry policy would
-        // sleep just as long as the head. So such a waiter does not replace a head for sleeping too
-        // long.
+        // A waiter normally replaces a polling queue head that sleeps for more than twice the
+        // waiter's longest retry delay. Turn that rule off if the store sets the polling interval
+        // and this waiter uses the default retry delays. As the head, this waiter would poll at the
+        // store's interval too.
         let is_paced = self.store().capabilities.pause.is_some() && retry.has_default_pace();
         let longest_delay = retry.longest_delay().filter(|_| !is_paced);
         loop {
@@ -133,9 +134,9 @@ impl<'a> RetryLoop<'a> {
                 QueueCheck::CheckAgainIn(pause) => pause,
             };
             if retry.is_counted() {
-                // The retry policy limits the number of attempts, but a queued waiter sends no
-                // attempts. So count each retry delay that passes as an attempt that found the lock
-                // busy.
+                // The retry policy limits the number of attempts, but only the queue head sends
+                // attempts. So that the limit also applies to the waiters behind the head, count
+                // one busy attempt each time a retry delay passes.
                 let Some(next_retry) = self.next_retry() else {
                     return self.give_up_in_queue(&waiter);
                 };
@@ -159,10 +160,11 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Returns the error for a waiter that gives up before it became the queue head. A waiter for a
-    /// shared lock is the exception: if the lock may still have room, it gets one last attempt
-    /// instead of an error. For that attempt, it receives a `QueueHead` that belongs to no wait
-    /// queue.
+    /// Returns the error for a waiter that gives up before it has become the queue head.
+    ///
+    /// A waiter for a read lock or a semaphore gets one last attempt instead, if the lock may still
+    /// accept another holder. This method then returns a standalone `QueueHead`, with which the
+    /// waiter bypasses the wait queue.
     fn give_up_in_queue(&self, waiter: &QueuedWaiter) -> Result<QueueHead, LockError> {
         let head = waiter.pass_group();
         head.ok_or_else(|| match waiter.last_failure() {
@@ -179,9 +181,8 @@ impl<'a> RetryLoop<'a> {
         })
     }
 
-    /// Waits after the attempt `failed` until it is time for the next attempt. Returns the
-    /// `QueueHead` that `failed` contains, which the caller needs to send the next attempt. Fails
-    /// if the caller must give up.
+    /// Waits between an unsuccessful attempt and its retry. Returns the caller's `QueueHead`, which
+    /// is its permission to send the next attempt. Returns an error if the caller must give up.
     pub(super) async fn wait_for_retry(
         &mut self,
         failed: FailedAttempt,
@@ -316,9 +317,11 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Called after a busy response. If the caller is outside the store's queue and other processes
-    /// have overtaken it, asks them to let it acquire the lock next (a *claim*, see `claim.rs`).
-    /// Returns whether the caller makes such a claim.
+    /// Decides after a busy response whether the caller needs a *claim*: an entry that asks other
+    /// processes to let the caller acquire the lock next (see `claim.rs`). A claim is needed only
+    /// if the lock went to someone else during the wait, and the store does not serve the caller in
+    /// FIFO order. Creates or renews the claim when that is due, and returns whether the caller
+    /// needs one.
     fn claim_turn(&mut self, holder: &Holder, has_wakeups: bool) -> bool {
         let acquirer = self.acquirer;
         // A waiter that polls slowly must not ask other processes to yield the lock to it, because
@@ -375,9 +378,9 @@ impl<'a> RetryLoop<'a> {
     /// default one. Returns `None` if the store has no preference, or if the caller has configured
     /// the delay.
     ///
-    /// `reason` selects which of the caller's settings is checked. For `Recheck`, it is the
-    /// interval of the polls that detect a lost wake-up. For any other reason, it is the retry
-    /// delay.
+    /// The caller can configure two delays, and `reason` says which one applies.
+    /// `WakeReason::Recheck` selects the polling interval of a waiter that relies on wake-ups. Any
+    /// other reason selects the retry delay.
     fn preferred_pause(&self, reason: WakeReason) -> Option<Duration> {
         let least = self.store().capabilities.pause?;
         let options = self.acquirer.options;

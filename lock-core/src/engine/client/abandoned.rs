@@ -14,11 +14,13 @@ use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 
-/// The capacity of the list. When it is full, the oldest attempt is forgotten. If that attempt has
-/// created an entry, the entry expires with its ttl.
+/// The maximum number of attempts without a response that the client remembers. Beyond this limit,
+/// it forgets the oldest attempt. If that attempt has created an entry, the entry expires with its
+/// ttl.
 const MAX_ATTEMPTS: usize = 1024;
 
-/// An attempt that got no response: its lock's key, its owner, and the owner's [`Holder::id`].
+/// An attempt that got no response. The fields are the lock's key, the attempt's owner, and the
+/// [`Holder::id`] that is derived from that owner.
 type AbandonedAttempt = (LockKey, Owner, NonZeroU32);
 
 #[derive(Default)]
@@ -51,9 +53,9 @@ impl AbandonedAttempts {
         self.attempts().retain(|(_, known, _)| known != owner);
     }
 
-    /// Checks whether the holder's entry for `key` was created by an abandoned attempt: one that
-    /// got no response. If so, removes that attempt from the list of abandoned attempts, and
-    /// returns its owner.
+    /// If an attempt that got no response has become the holder of `key`, returns that attempt's
+    /// owner and stops tracking the attempt. `holder` is the current holder, as reported by the
+    /// store.
     pub(crate) fn take_holder(&self, key: &LockKey, holder: &Holder) -> Option<Owner> {
         let wanted = holder.id?;
         let mut attempts = self.attempts();

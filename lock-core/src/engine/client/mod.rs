@@ -72,8 +72,8 @@ pub(crate) struct StoreClient {
     /// The releases in flight. `try_acquire` waits for those of its lock, so that it does not find
     /// the lock still busy. Requests that remove a waiter from the store's queue are tracked too.
     ///
-    /// A release is not tracked if its lease stays at the front of this process's wait queue until
-    /// the store responds. Callers wait in that queue instead.
+    /// A release needs no tracking here if it already blocks the lock's wait queue until the store
+    /// responds. Callers then wait in that queue instead.
     pub(crate) pending_releases: Arc<PendingReleases>,
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
@@ -82,16 +82,17 @@ pub(crate) struct StoreClient {
     /// shutdown stops polling the jobs, and waits for this count to reach zero before it releases
     /// any lock, so that no job succeeds after its lock was released.
     pub(crate) job_polls: Arc<InFlight>,
-    /// Counts the tasks of `LockGuard::spawn`, and the runs of `OncePer::spawn`.
+    /// Counts the work in progress that `Locks::drain` waits for: the tasks started by
+    /// `LockGuard::spawn`, and the current runs of jobs started by `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
     /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
     /// The number of jobs that have succeeded but may run again, because the store entry that
     /// records the success has not been written, or would expire too early.
     pub(crate) unrecorded_jobs: AtomicUsize,
-    /// The entries that this process wrote to record the start of a scheduled job, and then tried
-    /// to delete because the job did not start after all. The store may still have these entries,
-    /// but they must not be taken as proof that the job has run in its period.
+    /// The entries that wrongly record a scheduled job as started. This process wrote them, but
+    /// then did not start the job. It has tried to delete them, but the store may still have them,
+    /// so they are no proof that the job has run.
     #[cfg(feature = "calendar")]
     pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,

@@ -51,8 +51,8 @@ impl<T> Outcome<T> {
 }
 
 impl Outcome<Ownership> {
-    /// Why the lock is lost, if the store has reported that the entry is missing or has another
-    /// owner.
+    /// Returns a `LossReason` if the store responded that the entry is missing or has another
+    /// owner. Returns `None` for any other outcome.
     pub(crate) const fn loss(&self) -> Option<LossReason> {
         match self {
             Self::Answered(Ownership::Absent) => Some(LossReason::Absent),

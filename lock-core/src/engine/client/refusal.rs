@@ -20,18 +20,19 @@ pub(crate) const LONGEST_REFUSAL: Duration = Duration::from_secs(120);
 /// request.
 #[derive(Default)]
 pub(crate) struct Refusal {
-    /// The time of the last error, if that error was permanent.
+    /// When the waiting caller received its most recent error. `None` if there was no error, or if
+    /// that error was retryable.
     since: Option<Moment>,
-    /// How long the store has rejected the caller with permanent errors, in total, up to the most
-    /// recent error. Periods with retryable errors, such as an outage, do not count.
+    /// The total time for which this caller's requests have been failing with permanent errors. It
+    /// is updated at each error. Periods with retryable errors, such as an outage, do not count.
     before: Duration,
     backoff: Backoff,
 }
 
 impl Refusal {
     /// Returns the minimum delay before a retry after `error`, or `None` if the caller must give
-    /// up. A permanent error is retried only if the store has accepted this client before
-    /// (`was_accepted`).
+    /// up. A permanent error is retried only if `was_accepted` is true, which means that the store
+    /// has processed an attempt of this client before.
     pub(crate) fn pause_after(
         &mut self,
         error: &LockError,

@@ -74,8 +74,9 @@ impl Budget {
         self
     }
 
-    /// Lets the request fail as soon as the backend has replaced the unresponsive connection on
-    /// which it was sent, instead of waiting for the timeout. All renewals use this setting.
+    /// Lets the request fail early if its connection is unresponsive. The request then fails as
+    /// soon as the backend has replaced that connection, and does not wait for its timeout. All
+    /// renewals use this setting.
     pub(crate) const fn failing_fast(mut self) -> Self {
         self.caller.fails_fast = true;
         self
@@ -139,14 +140,17 @@ impl StoreClient {
         outcomes.collect()
     }
 
-    /// Like [`renew`](Self::renew), for a caller whose own tokio runtime has no connection to the
-    /// store yet. Sends the renewals from `runtime`, which may already have a connection.
+    /// Like [`renew`](Self::renew), but also sends the renewals from another tokio runtime,
+    /// `runtime`. Use it when the caller's own runtime has no connection to the store yet, because
+    /// `runtime` may already have one.
     ///
-    /// `runtime` may be blocked, or its connection may be dead. So the caller's runtime keeps
-    /// sending the renewals too, and the runtime that finishes first provides the result. This is
-    /// the only case in which the engine has a request in flight twice. A duplicate renewal is
-    /// harmless unless it can shorten an entry, so a batch that contains a `Renew::Exactly` is sent
-    /// only from the caller's runtime.
+    /// `runtime` may be blocked, or its connection may be dead. So the caller's runtime sends the
+    /// renewals too, and the first runtime to finish provides the result. This is the only case in
+    /// which the engine has a request in flight twice.
+    ///
+    /// A duplicate is harmless if it can only delay an entry's expiry. A `Renew::Exactly` request
+    /// can also make the entry expire sooner, so a batch that contains one is sent only from the
+    /// caller's runtime.
     pub(crate) async fn renew_on(
         self: &Arc<Self>,
         runtime: &Handle,
@@ -185,13 +189,14 @@ impl StoreClient {
         });
         let outcomes = match select(there, here).await {
             Either::Left((Ok(outcomes), _)) | Either::Right((outcomes, _)) => outcomes,
-            // The runtime that was passed as `runtime` has shut down, and cancelled its copy of the
-            // renewals. Wait for the copy that the caller's runtime sends.
+            // `runtime` has shut down, which cancelled the task that was sending the renewals from
+            // it. The caller's own runtime sends the same renewals, so wait for that result
+            // instead.
             Either::Left((Err(_), here)) => here.await,
         };
-        // Each renewal may have been sent twice: from `runtime` and from the caller's runtime. If
-        // one copy was not applied, the other may still have been. So report `NotApplied` as
-        // `Unknown`.
+        // Each renewal may have been sent twice, from two different runtimes. Even if one copy was
+        // definitely not applied, the store may have applied the other. So report the outcome of
+        // such a renewal as unknown.
         let outcomes = outcomes.into_iter().map(|outcome| match outcome {
             Outcome::NotApplied(error) => {
                 Outcome::Unknown(error.with_kind(BackendErrorKind::Unknown))
@@ -210,7 +215,7 @@ impl StoreClient {
         self.renew(vec![request], budget).await.remove(0)
     }
 
-    /// Sends one release.
+    /// Sends a single request to release the lock `key` that `owner` holds.
     pub(crate) fn release<'a>(
         &'a self,
         key: &'a LockKey,
@@ -220,9 +225,10 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Waits for a permit to send a read, because the number of concurrent requests is limited. If
-    /// no permit is available within `time_to_spare`, the read may proceed without one. Pass the
-    /// result to the method that sends the read. The read's `timeout` starts after this wait.
+    /// Applies the limit on concurrent requests to a read. Waits at most `time_to_spare` for a free
+    /// slot, and then lets the read proceed even if the limit is still reached. Pass the returned
+    /// `ReadBudget` to the method that sends the read. The wait does not count towards the read's
+    /// `timeout`.
     pub(crate) async fn admit_read(
         &self,
         timeouts: Timeouts,

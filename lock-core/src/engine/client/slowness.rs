@@ -22,7 +22,7 @@ const SLOW_REQUEST: Duration = Duration::from_secs(1);
 /// because that response may be for a cheap read, or come from another server of the store.
 const SLOW_PERIOD: Duration = Duration::from_secs(300);
 
-/// Whether one store was slow recently.
+/// Tracks whether a recent request to the store was slow. Each store is tracked separately.
 #[derive(Default)]
 pub(super) struct Slowness {
     /// Whether `until` is set. While the store is fast, this flag lets requests skip the mutex.

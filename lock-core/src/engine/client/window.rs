@@ -1,9 +1,9 @@
 //! Flow control: limits the concurrent requests of callers whose last request was slow.
 //!
-//! The application controls only how many first attempts are sent. The library adds all later
-//! requests of a waiter: retries, polls, subscriptions, and the releases of attempts that got no
-//! response. On an overloaded store, this extra load slows the responses further, until every
-//! request times out and is retried. The renewals of held locks then time out too.
+//! One call to acquire a lock can cause many requests. After the first attempt, the library adds
+//! retries, polls, subscriptions, and releases after attempts that got no response. Without a
+//! limit, this extra load would slow an overloaded store further, until every request timed out and
+//! was retried. The renewals of held locks would then time out too.
 //!
 //! The *window* is a FIFO semaphore that keeps retries from overloading a slow store. A caller
 //! whose last request was slow must get a [`RequestPermit`] before it sends its next request. The
@@ -15,11 +15,13 @@
 //! one unresponsive server of a cluster does not slow down the callers whose keys are on healthy
 //! servers.
 //!
-//! Requests that read a lock's state are an exception: they wait for a permit even if the store is
-//! fast, for as long as their caller has time to spare. The reason is that many scheduled jobs can
-//! start at the same time. Each job sends a dozen reads before it could notice that the store is
-//! slow, which could overload the store. A job reads before each write, so this also limits its
-//! writes.
+//! Requests that read a lock's state are different: they wait for a permit even if the store is
+//! fast. If no permit is available within the time that the caller allows, the read is sent without
+//! one.
+//!
+//! This protects the store when many scheduled jobs start at the same time. Each job sends a dozen
+//! reads before it could notice that the store is slow. A job reads before each write, so limiting
+//! its reads also limits its writes.
 //!
 //! # The number of permits
 //!
@@ -62,8 +64,8 @@ pub(super) struct Window {
 struct State {
     /// The total number of permits, including those in use.
     size: usize,
-    /// The lowest request latency so far, which serves as the baseline for detecting an overloaded
-    /// store. It is reset when a caller finds the semaphore idle, with no permit in use.
+    /// The lowest request latency so far. It is the baseline for detecting an overloaded store. It
+    /// is reset when a caller asks for a permit to send a request while no permits are in use.
     base_latency: Duration,
     /// How many permits have been given out so far. A caller that waits for a permit watches this
     /// number, to detect whether other callers are still getting permits.
@@ -97,10 +99,8 @@ impl Window {
         }
     }
 
-    /// Waits for a permit of the semaphore that limits concurrent requests to the store. Returns
-    /// `None` if the semaphore seems to be stuck, because no caller has received a permit for two
-    /// request timeouts. The timeout used here is the longer one for a slow store
-    /// (`timeouts.extended`).
+    /// Waits for a permit to send a request to the store. Gives up and returns `None` if no caller
+    /// at all gets a permit for twice the request timeout of a slow store (`timeouts.extended`).
     ///
     /// A caller keeps a permit for at most two requests: a subscription and an attempt. So if no
     /// permit becomes available within two request timeouts, the permits must belong to futures
@@ -123,8 +123,9 @@ impl Window {
         }
     }
 
-    /// If no permit is in use, resets the number of permits to the minimum and forgets the lowest
-    /// latency. The store's speed may have changed since permits were last needed.
+    /// Resets the semaphore that limits concurrent requests, if none of its permits is in use. The
+    /// number of permits returns to the minimum, and the lowest measured latency is discarded,
+    /// because the store's speed may have changed in the meantime.
     fn reset_if_idle(&self) {
         let mut state = lock(&self.state);
         if self.permits.available_permits() == state.size {

@@ -16,8 +16,8 @@ use crate::types::key::LockKey;
 /// asked to acquire the lock next.
 const INTERVALS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(10));
 
-/// The interval between two checks for a waiter of another process that has asked to go next, as a
-/// multiple of the round-trip time. A process with high latency therefore checks less often.
+/// The number of round-trip times between two checks for whether a waiter of another process has
+/// asked to acquire the lock next. A process with high latency therefore checks less often.
 const ROUND_TRIPS: u32 = 32;
 
 /// How many times this process must release a lock before it starts to check for *claims*: requests
@@ -25,17 +25,18 @@ const ROUND_TRIPS: u32 = 32;
 /// the lock only once cannot be starving a waiter.
 const MIN_RELEASES: u8 = 2;
 
-/// The periodic check for waiters of other processes has one timer per lock. The timer pauses while
-/// this process neither holds nor waits for the lock. After a pause of this length or more, it
-/// restarts instead of resuming.
+/// The time after which a paused timer restarts instead of resuming. Each lock has a timer that
+/// tells this process when to check whether other processes are waiting. That timer is paused while
+/// this process neither holds nor waits for the lock.
 const MAX_GAP: Duration = Duration::from_secs(1);
 
-/// How many `ClaimTimer`s of removed wait queues are kept for later resumption. The limit applies
-/// to each shard (a set of wait queues behind one mutex).
+/// The maximum number of paused timers that each shard (a group of wait queues) keeps. A lock's
+/// timer says when to check for waiters of other processes. It pauses when the lock's wait queue is
+/// removed, and the lock's next wait queue can resume it.
 const MAX_STOPPED: usize = 8;
 
-/// The timer that says when this process must next check whether a waiter of another process has
-/// asked to acquire the lock next. Each lock has its own timer.
+/// A timer for the next check for *claims*. A claim is a request by a waiter of another process to
+/// acquire the lock next. Each lock has its own timer.
 #[derive(Clone, Copy)]
 pub(crate) struct ClaimTimer {
     due: Deadline,
@@ -53,8 +54,9 @@ impl ClaimTimer {
         self.releases = self.releases.saturating_add(1);
     }
 
-    /// Restarts the timer after a check for waiters of other processes. `round_trip` is how long
-    /// that check took, and determines the interval until the next check.
+    /// Schedules the next check of whether a waiter of another process has asked to get the lock
+    /// next. `round_trip` is how long the last check took. The interval is a multiple of
+    /// `round_trip`, within fixed bounds.
     pub(crate) fn reset(&mut self, now: Moment, round_trip: Duration) {
         let interval = round_trip.saturating_mul(ROUND_TRIPS);
         self.due = now.after(interval.clamp(INTERVALS.0, INTERVALS.1));
@@ -72,8 +74,9 @@ impl ClaimTimer {
 pub(crate) struct StoppedTimers(VecDeque<StoppedTimer>);
 
 struct StoppedTimer {
-    /// The hash of the lock's key. A collision is harmless: at worst, this process checks earlier
-    /// than necessary whether a waiter of another process has asked to get the lock next.
+    /// The hash of the key of the lock that this timer belongs to. If two keys have the same hash,
+    /// one lock may resume the other's timer. That is harmless: the process only checks for waiters
+    /// of other processes at a different time.
     key: u32,
     at: Moment,
     timer: ClaimTimer,
@@ -88,9 +91,9 @@ impl StoppedTimers {
         self.0.push_back(StoppedTimer { key, at, timer });
     }
 
-    /// Returns the timer that says when to check whether a waiter of another process has asked to
-    /// acquire the lock `key` next. If the lock's timer was stopped recently, resumes it with the
-    /// time that it had left. Otherwise starts a new timer.
+    /// Starts a timer for the lock `key`, or resumes the lock's previous timer if it was stopped
+    /// recently. When the timer fires, this process should check whether a waiter of another
+    /// process has asked to acquire the lock next.
     pub(crate) fn start(&mut self, key: &LockKey, now: Moment) -> ClaimTimer {
         let hash = key.short_hash();
         let index = self.0.iter().rposition(|stopped| stopped.key == hash);

@@ -8,8 +8,9 @@
 //! The pause is too short for a process with high latency. Such a process instead writes an entry
 //! that asks to acquire the lock next (`claim_check.rs`).
 //!
-//! A *streak* is the time for which this process has had the lock since its last pause. A streak
-//! ends after [`LocalHandoff::within`], or after four times as long if the process has not seen
+//! A *streak* is the time for which this process has had the lock since it last paused for other
+//! processes. When the streak reaches the time limit set by [`LocalHandoff::within`], the process
+//! pauses after its next release. The limit is four times as long if the process has not seen
 //! another holder recently.
 
 use std::time::Duration;
@@ -17,9 +18,9 @@ use std::time::Duration;
 use crate::policy::LocalHandoff;
 use crate::runtime::clock::Moment;
 
-/// How long this process usually waits before it acquires a lock again, when it yields to other
-/// processes. The time is enough for a process with low latency to get a wake-up and send an
-/// attempt.
+/// How long this process usually waits before it reacquires a lock, when it lets other processes go
+/// first. In this time, another process that has low latency to the store can receive a wake-up and
+/// send its attempt.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// How long this process yields to other processes after it has released the lock twice in quick
@@ -32,9 +33,9 @@ const LONG_PAUSE: Duration = Duration::from_millis(3);
 /// this time, this process pauses more often to let other processes acquire the lock.
 const REMEMBERED: Duration = Duration::from_secs(1);
 
-/// A process normally keeps a lock for up to `LocalHandoff::within` before it pauses to let other
-/// processes acquire it. That limit is multiplied by this factor if the process has not seen
-/// another holder recently.
+/// Multiplies the time for which this process may keep a lock before it pauses to let other
+/// processes acquire it. The factor applies only if no other process was recently seen holding the
+/// lock. The base time is set by `LocalHandoff::within`.
 const ALONE_FACTOR: u32 = 4;
 
 /// Tracks how long this process has had a lock since it last paused to let other processes acquire
@@ -60,15 +61,16 @@ impl HoldStreak {
         }
     }
 
-    /// Records that another process holds the lock, and resets the time for which this process has
-    /// had the lock to zero.
+    /// Records that another process holds the lock. This restarts the timer that measures how long
+    /// this process has had the lock.
     pub(crate) fn interrupted(&mut self, now: Moment) {
         self.since = now;
         self.others_seen = Some(now);
     }
 
-    /// Records that this process has released the lock at the store. If this process has had the
-    /// lock for too long, its next waiter must pause before it sends an attempt.
+    /// Records that this process has released the lock at the store. If this process has used up
+    /// its time limit for keeping the lock, its next waiter must pause before it sends an attempt.
+    /// The pause gives other processes a chance to acquire the lock.
     pub(crate) fn released(&mut self, handoff: LocalHandoff, now: Moment) {
         let others_want_it = self
             .others_seen

@@ -1,10 +1,10 @@
-//! Keeps a lock's entry in the store after its lease has ended, until a scheduled job has recorded
-//! its success.
+//! Delays the release of a scheduled job's lock. The job's lease ends when the job finishes, but
+//! the entry stays in the store until the job has recorded its success.
 //!
-//! A job must record its success while it still holds the lock, or the next holder would run the
-//! job again. So when the job finishes, its guard becomes invalid immediately, but the entry stays
-//! in the store until the success is recorded. A shutdown does not release that entry, and waits
-//! until the job has released it.
+//! A scheduled job must record its success before its lock becomes free, or the next holder would
+//! run the job again. The job's guard becomes invalid as soon as the job finishes, but the lock's
+//! entry stays in the store until the success is recorded. A shutdown does not release that entry
+//! itself: it waits for the job to release it.
 
 use std::sync::Arc;
 
@@ -31,9 +31,9 @@ pub(crate) struct ClosedLease {
     validity: Validity,
     /// The time beyond which renewals never extend the entry.
     limit: Deadline,
-    /// The latest time at which the entry could expire, as known when the lease ended. It is stored
-    /// separately from the `validity` field, which is copied slightly earlier and so may miss the
-    /// last renewal.
+    /// The latest time at which the entry could expire, as known when the lease ended. The
+    /// `validity` field cannot supply this time: it was copied from the lease just before the lease
+    /// ended, so it may miss the last renewal.
     latest_expiry: Deadline,
 }
 
@@ -42,8 +42,8 @@ impl Lease {
     /// release it later through the returned value. Fails if the lease has already ended.
     pub(crate) fn close_for_later(self: &Arc<Self>) -> Result<ClosedLease, LossReason> {
         let deadline = Moment::now().after(self.check()?);
-        // Ending the lease moves its deadline earlier, but the entry in the store stays valid. So
-        // copy `validity` first, to keep tracking how long the entry lasts.
+        // The entry stays in the store after the lease ends, so its expiry must still be tracked.
+        // Copy the lease's deadline now, because ending the lease cuts that deadline short.
         let mut validity = self.state().validity.handed_off();
         validity.lower_deadline(deadline);
         let ReleasePlan::Send {
@@ -67,9 +67,10 @@ impl Lease {
 }
 
 impl ClosedLease {
-    /// Keeps renewing the entry, and returns once the entry may have expired or is lost. A job thus
-    /// keeps its lock while it retries the write that records its success. This helps while a store
-    /// rejects new entries but still renews existing ones, as Redis does when it is out of memory.
+    /// Keeps renewing the entry, and returns once the entry is lost or may have expired. A
+    /// scheduled job uses this to keep its lock while it retries recording its success in the
+    /// store. This helps if the store rejects new entries but still renews existing ones, as Redis
+    /// does when it is out of memory.
     ///
     /// Renewals stop after two minutes (`LONGEST_REFUSAL`), at a shutdown, or when they would keep
     /// the lock for longer than `RenewalPolicy::hold_at_most` allows.

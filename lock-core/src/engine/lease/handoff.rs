@@ -38,13 +38,12 @@ use crate::types::key::LockKey;
 /// and the time for which they may continue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct HandoffChain {
-    /// When the store granted the lock to the first of the holders that have passed it on by
-    /// hand-off.
+    /// When the store granted the lock. A hand-off does not reset this time.
     since: Moment,
     handoffs: u16,
-    /// How long a released lease may keep its entry in the store, so that a later caller in this
-    /// process can get a hand-off. Each holder's options set a limit, and this is the shortest
-    /// limit of all holders since the grant. It is in microseconds, to keep a lease small.
+    /// How long the entry may stay in the store after a release, so that a later caller in this
+    /// process can get the lock by hand-off. The value is the shortest time that the options of any
+    /// holder since the grant allow. It is stored in microseconds, to keep a lease small.
     linger: u32,
 }
 
@@ -65,8 +64,9 @@ impl HandoffChain {
         }
     }
 
-    /// How long a lease that is released `now` may keep its entry while it waits for a local
-    /// waiter. Returns `None` if the entry must be released immediately.
+    /// Returns how long to postpone the release at the store, if the holder releases its guard at
+    /// `now`. During this time, another task of this process can get the lock by hand-off. Returns
+    /// `None` if the entry must be released immediately.
     pub(super) fn linger(&self, options: &ResolvedOptions, now: Moment) -> Option<Duration> {
         if self.linger == 0 {
             return None;
@@ -119,14 +119,17 @@ impl Holding for Lease {
 }
 
 impl Lease {
-    /// Hands the lease off to the next waiter. Returns `true` if the lease is now offered to a
-    /// waiter, or is kept briefly in case a waiter arrives, as a result of this call or an earlier
-    /// one. If this method returns `false`, the caller must release the lease.
+    /// Tries to hand the lease off to the next waiter. Returns `true` if the lease is offered to a
+    /// waiter, or is kept briefly in case a waiter arrives. This includes a lease that an earlier
+    /// call has already offered or kept. If the result is `false`, the caller must release the
+    /// lease.
     ///
-    /// A lease can be handed off only if it is valid, none of its requests is in flight, and none
-    /// has an unknown outcome. Such a request could change the entry's expiry, and the next holder
-    /// would not know. Also, the entry's remaining time must not exceed the ttl that the waiter
-    /// asked for.
+    /// A hand-off requires all of the following:
+    ///
+    /// - The lease is valid.
+    /// - No request of the lease is in flight or has an unknown outcome. Such a request could
+    ///   change the entry's expiry without the next holder knowing.
+    /// - The entry's remaining time does not exceed the ttl that the waiter asked for.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
         if self.next_fencing().is_none() || self.context.store.is_closed() {
             return false;
@@ -207,9 +210,9 @@ impl Lease {
             && requirements.handoff.allows(handoffs, elapsed)
     }
 
-    /// Returns the fencing tokens that are left for the next guard and the guards after it. Returns
-    /// `None` if the range of tokens that the store granted is used up, and `Some(None)` if the
-    /// store does not issue fencing tokens.
+    /// The store grants a range of fencing tokens, and each hand-off uses one of them. Returns the
+    /// part of that range that is still unused, or `None` if no token is left. Returns `Some(None)`
+    /// if the store does not issue fencing tokens.
     fn next_fencing(&self) -> Option<Option<FencingRange>> {
         let Some(range) = self.fencing else {
             return Some(None);
@@ -227,14 +230,16 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Withdraws an offer that was not accepted in time.
+    /// Cancels the hand-off of this lease, because the next waiter did not accept the lease in
+    /// time.
     pub(super) fn withdraw_offer(self: &Arc<Self>, now: Moment) {
         if self.context.queues.withdraw_offer(&self.key, self) {
             return;
         }
-        // It is too late to withdraw the hand-off: a waiter has already taken the lease out of the
-        // wait queue. If that waiter has not accepted the lease yet, set a timer to check again.
-        // The timer also lets a shutdown find the lease and release it.
+        // It is too late to withdraw the hand-off, because a waiter has already taken the lease out
+        // of the wait queue. That waiter must still call `accept`. If it has not done so yet, set a
+        // timer that runs this method again. The timer also lets a shutdown find the lease and
+        // release it.
         let mut state = self.state();
         if state.entry == EntryState::Offered && !state.validity.remaining(now).is_zero() {
             self.schedule_offer_check(&mut state, now);
@@ -288,10 +293,9 @@ impl Lease {
     /// Whether a lease received in a hand-off has enough time left for its new holder. If not, the
     /// lease must be renewed first.
     ///
-    /// Normally, two thirds of the ttl are enough, because any automatically renewed guard has only
-    /// that much left just before a renewal. A holder needs as much time as a new grant would give
-    /// it in two cases: it has disabled renewals, or it lets the entry expire instead of releasing
-    /// it.
+    /// Normally, the lease needs two thirds of its ttl left, which is what any guard has just
+    /// before an automatic renewal. If the new holder has disabled renewals, or will let the entry
+    /// expire instead of releasing it, the lease needs as much time left as a new grant has.
     pub(crate) fn has_usual_validity(&self, now: &Moment) -> bool {
         let options = &self.options;
         let ttl = self.options.ttl();
@@ -339,9 +343,12 @@ impl Lease {
         self.offer_or_release(state);
     }
 
-    /// Offers a lease whose guard has ended to the next waiter, and releases the lease if no waiter
-    /// can take it. This removes the lease from the timer queue, where a shutdown looks for leases.
-    /// So the caller must hold an `InFlightCall`, which makes a shutdown wait.
+    /// Offers the lease to the next waiter after its guard has ended. Releases the lease if no
+    /// waiter can take it.
+    ///
+    /// The caller must hold an `InFlightCall`, which makes a shutdown wait. A shutdown could
+    /// otherwise miss the lease: it looks for leases in the timer queue, and this method removes
+    /// the lease from that queue.
     pub(super) fn offer_or_release(self: &Arc<Self>, mut state: StateGuard<'_>) {
         let now = Moment::now();
         if let Some(slot) = state.schedule_slot.take() {

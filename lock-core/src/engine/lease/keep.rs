@@ -38,9 +38,9 @@ struct KeepEntry {
     call: InFlightCall<Arc<Lease>>,
     /// When the period given to `keep_for` ends, and the entry should expire.
     end: Deadline,
-    /// The lease's deadline at the time of the `keep_for` call. If the request that sets the
-    /// entry's expiry fails, it is retried until this deadline, and for at least one operation
-    /// timeout.
+    /// When to stop retrying the request that sets the entry's expiry. This is the deadline that
+    /// the lease had when `keep_for` was called. If it is less than one operation timeout away,
+    /// retries continue for one operation timeout instead.
     last_try: Deadline,
 }
 
@@ -59,9 +59,10 @@ impl Lease {
         call.run()
     }
 
-    /// Ends the lease for `keep_for`, which keeps the lock busy until `period` has passed since the
-    /// grant. Returns a `KeepEntry`, which the caller runs to set the entry's expiry. If the period
-    /// is already over, returns `None` and does not end the lease.
+    /// Performs the first step of `keep_for`, which keeps the lock busy for `period` after the
+    /// grant. This step ends the lease, and returns the background work that sets the entry's
+    /// expiry. The caller must run that work. If the period is already over, this method returns
+    /// `None` and does not end the lease.
     fn close_for(self: &Arc<Self>, period: Duration) -> Result<Option<KeepEntry>, LockError> {
         let time_left = self.check_held()?;
         let now = Moment::now();
@@ -90,8 +91,9 @@ impl Lease {
         end: Deadline,
         last_try: Deadline,
     ) -> Result<(), LockError> {
-        // A renewal in flight could reach the store after the new expiry is set, and make the entry
-        // last too long. So wait for that renewal first. If the wait times out, continue anyway.
+        // Wait for any renewal in flight before setting the entry's final expiry. Otherwise the
+        // renewal could reach the store last, and keep the entry past that expiry. If the wait
+        // times out, continue anyway.
         let timeout = self.renewal_timeout();
         let _permit = self.begin_update(self.options.renewal_class(timeout)).await;
         // A previous request to shorten the entry may still be on its way to the store. If it
@@ -128,11 +130,12 @@ impl KeepCall {
         loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
     }
 
-    /// Starts a `keep_for` call: ends the lease, and returns a job that makes the entry expire
-    /// `self.period` after the grant.
+    /// Starts a `keep_for` call by ending the lease. Returns the remaining step, which the caller
+    /// must run: it sets the entry to expire when the requested period has passed, counted from the
+    /// grant.
     ///
-    /// Returns `None` if that time has already passed. The caller must then release the lease. If
-    /// this method fails, the entry is left to expire with its ttl.
+    /// Returns `None` if the grant is already at least `self.period` old. The caller must then
+    /// release the lease. If this method fails, the entry is left to expire with its ttl.
     fn begin(&mut self) -> Result<Option<KeepEntry>, LockError> {
         let entry = self.lease.close_for(self.period);
         self.has_begun = true;

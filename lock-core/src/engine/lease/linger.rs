@@ -3,9 +3,9 @@
 //! hand-off, without a request to the store. See `LocalHandoff::with_linger`.
 //!
 //! The released guard becomes invalid immediately, but its lease stays available for a hand-off.
-//! During that time, the lease is not renewed. It still blocks the lock's wait queue, so the next
-//! local caller becomes a waiter instead of contacting the store. It also stays in the timer queue,
-//! where a shutdown looks for the leases to release.
+//! The lease is not renewed while it lingers. The wait queue still treats the lock as held, so the
+//! next caller in this process waits there instead of contacting the store. The lease also keeps
+//! its timer, because a shutdown finds the leases to release through their timers.
 //!
 //! A lingering lease is [offered to a waiter or released](Lease::end_linger) as soon as one of
 //! these events happens:

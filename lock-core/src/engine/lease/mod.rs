@@ -96,8 +96,9 @@ pub(crate) struct Lease {
     schedule: Arc<Schedule>,
     key: LockKey,
     owner: Owner,
-    /// The range of fencing tokens that is left from the store's grant. This lease's guard uses the
-    /// first token, and each hand-off uses the next token.
+    /// The fencing tokens for this lease and for later hand-offs. The store grants a range of
+    /// tokens with the lock, and this field is the remainder of that range. This lease's guard uses
+    /// the first token, and each hand-off uses the next one.
     fencing: Option<FencingRange>,
     chain: HandoffChain,
     /// Notified when the lease ends or its deadline moves earlier. It also wakes the tasks that
@@ -215,9 +216,9 @@ impl Lease {
         HeadPosition::restore(&self.context.queues, &self.key, generation)
     }
 
-    /// Runs `change`, which puts this lease into the timer queue. Afterwards, releases the lease if
-    /// a shutdown has begun, because the shutdown may have missed the lease. The caller must not
-    /// hold the lease's mutex.
+    /// Runs `change`, which puts this lease into the timer queue, and then releases the lease if a
+    /// shutdown has begun. A shutdown releases only the leases that it finds in that queue, so it
+    /// may have missed this one. The caller must not hold the lease's mutex.
     fn reschedule<T>(
         self: &Arc<Self>,
         call: &InFlightCall<impl AsRef<InFlight>>,
@@ -289,9 +290,9 @@ impl Lease {
     /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
     pub(crate) fn checkpoint(self: &Arc<Self>) {
         let mut state = self.state();
-        // Read the clock while holding the mutex. With a timestamp from before the mutex was
-        // locked, this call could conclude that renewals are still running, although the timer task
-        // has just stopped them for lack of progress. Nothing would then restart the renewals.
+        // Read the clock only after locking the mutex. While this call waits for the mutex, the
+        // timer task may stop the renewals because the holder has reported no progress. With an
+        // older timestamp, the check below could miss that, and nothing would restart the renewals.
         let now = Moment::now();
         if state.is_stuck(&self.options, now) {
             // Automatic renewals were stopped because the holder reported no progress for too long.
@@ -341,8 +342,9 @@ impl Lease {
     /// Applies the outcome of a request to renew, extend or shorten the entry. The outcome may
     /// extend the deadline or end the lease. Returns the locked state.
     ///
-    /// The lease's deadline is checked against `now`, which may be slightly stale. This cannot make
-    /// a lost lease valid again: any task that sees the deadline pass ends the lease permanently.
+    /// This method compares the lease's deadline with `now`, which may be slightly in the past. A
+    /// stale `now` is safe: once any task has seen the deadline pass, the lease has ended
+    /// permanently, and no response can revive it.
     fn apply<'a>(
         &'a self,
         sent: Sent,

@@ -26,9 +26,9 @@ use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
-    /// The caller must send a release. Without one, the entry may last until `latest_expiry`. The
-    /// caller must keep `successor` until the store has responded, and then drop it. That value
-    /// holds back this process's next attempt for the lock.
+    /// The caller must ask the store to release the entry, which could otherwise last until
+    /// `latest_expiry`. The `successor` field blocks this process's next attempt for the lock. Keep
+    /// it until the store has responded to the release, and then drop it.
     Send {
         /// When the lease was closed.
         now: Moment,
@@ -48,11 +48,11 @@ pub(super) enum ReleasePlan {
 /// keeps the value until the store has responded to the release, because an attempt that is sent
 /// before then would find the lock busy.
 pub(super) enum Successor {
-    /// Keeps the next waiter in the lock's wait queue from becoming the queue head until this value
-    /// is dropped.
+    /// Occupies the head position of the lock's wait queue. The next waiter cannot become the queue
+    /// head until this value is dropped.
     Queue { _position: HeadPosition },
-    /// Marks the lock's release as in flight, so that calls like `try_acquire` wait for the release
-    /// before they send their single attempt. It is used for a lease that has no position in this
+    /// Marks the lock's release as in flight. Calls like `try_acquire` then wait for the release
+    /// before they send their attempt. This variant is for a lease that does not block this
     /// process's wait queue, such as the lease of a shared lock.
     Anyone { _pending: PendingRelease },
 }
@@ -125,10 +125,10 @@ impl Lease {
         if self.try_hand_off() {
             // Yield so that the next holder can start, even if the caller never awaits again.
             //
-            // Do not use tokio's `yield_now`: it resumes this task only after all other ready
-            // tasks. The waiters could all finish in that time, and the last one would release the
-            // lock in the store. A caller that locks in a loop would then pay for a round trip
-            // instead of getting a hand-off.
+            // Do not use tokio's `yield_now`, which resumes this task only after all other ready
+            // tasks. By then every waiter could have had its turn. The last one would find the wait
+            // queue empty, and release the lock in the store. A caller that locks in a loop would
+            // then need a round trip to the store instead of getting a hand-off.
             let_ready_tasks_run().await;
             return Ok(Released::Released);
         }
@@ -218,10 +218,10 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// The `successor` argument keeps the waiters of this process from sending attempts. The
-    /// background task holds it until the first release request has finished. The task holds the
-    /// lease for the same time, because the waiters would treat a dropped lease as expired, and
-    /// send an attempt too early.
+    /// `successor` blocks the wait queue: no waiter of this process sends an attempt until it is
+    /// dropped. The background task keeps it until the first release request has finished. The task
+    /// also keeps the lease alive until then. If the lease were dropped, the waiters would consider
+    /// it expired and send an attempt too early.
     pub(super) fn cleanup<'a>(
         self: &'a Arc<Self>,
         schedule: &'a Schedule,

@@ -35,8 +35,8 @@ use crate::telemetry;
 /// renewal interval, for a random `n`, so that leases that were renewed together drift apart.
 const PARTS: u32 = 1024;
 
-/// The shortest delay between two renewals is `MIN_PARTS / PARTS` of the renewal interval, which is
-/// 95 %.
+/// The lower bound of the renewal jitter, in 1024ths of the renewal interval. The delay between two
+/// renewals is at least 95 % of that interval.
 const MIN_PARTS: u32 = 973;
 
 /// How to send a renewal that is due: its timeout, and whether it may join a batch.
@@ -50,9 +50,9 @@ pub(super) struct RenewalPlan {
 impl Lease {
     /// Schedules the first renewal of a new lease.
     ///
-    /// If the acquiring task is the queue head, the lease then blocks the wait queue, so that the
-    /// other waiters send no attempts while the lock is held. The `call` argument counts the
-    /// acquisition as in flight, so that a shutdown cannot finish before this method returns.
+    /// If the acquiring task is the queue head, the lease takes its place at the front of the wait
+    /// queue. The other waiters of this process then send no attempts while the lock is held. The
+    /// `call` argument keeps a shutdown from finishing before this method returns.
     pub(crate) fn activate(
         self: &Arc<Self>,
         call: &InFlightCall,
@@ -97,9 +97,11 @@ impl Lease {
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
     /// sent to join a batch.
     ///
-    /// The result is the renewal interval, with jitter, minus `age`. The jitter is a random factor
-    /// between the fraction `min_parts / PARTS` and 1. `age` is the time that has passed since the
-    /// last request that set the entry's expiry was sent.
+    /// The delay is `interval * jitter - age`:
+    ///
+    /// - `interval` is the renewal interval.
+    /// - `jitter` is a random factor between `min_parts / PARTS` and 1.
+    /// - `age` is the time since the client sent the last request that set the entry's expiry.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
         let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
@@ -137,11 +139,12 @@ impl Lease {
         state.schedule_slot = Some(slot);
     }
 
-    /// Decides what to do with a lease whose timer has fired. `slot` identifies that timer, which
-    /// is already removed from the timer queue. `now` may be slightly in the past.
+    /// Handles a lease whose timer has fired, and returns `Some` if the lease must be renewed now.
+    /// `slot` identifies that timer, which has already been removed from the timer queue. `now` may
+    /// be slightly in the past.
     ///
-    /// If this returns `Some`, the lease is marked as waiting for its renewal to be sent, and the
-    /// caller must pass the lease to a `Renewer`.
+    /// `Some` means that a renewal is due. The lease is then marked as queued for renewal, and the
+    /// caller must pass it to a `Renewer`, which sends the request.
     pub(super) fn plan_renewal(
         self: &Arc<Self>,
         slot: ScheduleSlot,
@@ -204,9 +207,10 @@ impl Lease {
             && !state.is_stuck(&self.options, now)
     }
 
-    /// Records that a renewal that was waiting is sent `now`. Returns the record of the request,
-    /// how to send it, and its timeout. Returns `None` if the lease must no longer be renewed, for
-    /// example because it was released while the renewal waited.
+    /// Marks a queued renewal as sent at the time `now`. Returns a value that tracks the request,
+    /// the way to send it (such as alone or in a batch), and its timeout. Returns `None` if the
+    /// lease must no longer be renewed, for example because it was released while the renewal was
+    /// queued.
     ///
     /// If this returns `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
     /// [`abandon_renewal`](Self::abandon_renewal).
@@ -218,10 +222,9 @@ impl Lease {
             return None;
         }
         state.is_updating = true;
-        // Request at least the entry's remaining time, which exceeds the configured ttl if the
-        // holder has extended the entry. The lease computes the entry's expiry from the last
-        // confirmed request. If that request asked for less, the entry would keep its time, but the
-        // lease would expect it to expire too early.
+        // If the holder has extended the entry beyond the configured ttl, renew it for its
+        // remaining time instead. The lease computes the entry's expiry from the last confirmed
+        // renewal, so a shorter renewal would make it underestimate how long the entry lasts.
         let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
         let sent = state.validity.sending(now, ttl, Renew::AtLeast);
         Some((sent, state.route, self.current_renewal_timeout(&state)))
@@ -245,9 +248,9 @@ impl Lease {
         state.route = route;
         state.clear_renewal();
         if matches!(outcome, Outcome::Answered(_)) {
-            // Schedule the next renewal, unless the lease's timer is already set for it, as is
-            // usual. The timer is set for the old deadline instead if that deadline came first.
-            // `is_exact` detects this case, because only a deadline's timer has that flag.
+            // Usually the lease's timer is already set for the next renewal. But if the old
+            // deadline was earlier than that renewal, the timer was set for the deadline instead,
+            // and `is_exact` is true. In that case, schedule the next renewal now.
             if state.schedule_slot.is_some_and(|slot| slot.is_exact()) {
                 // Leave a gap before the next renewal. If each response takes a whole renewal
                 // interval, back-to-back renewals would starve calls such as `extend`, which wait
@@ -298,8 +301,8 @@ impl Lease {
         pause.max(self.min_retry_pause(state))
     }
 
-    /// The minimum delay before a failed renewal is retried: 1 % of the entry's current ttl. After
-    /// the holder has shortened the entry, its renewals can therefore be retried sooner.
+    /// The minimum delay before a failed renewal is retried. It is 1 % of the configured ttl, or of
+    /// the entry's current ttl if that is shorter, and at least 1 ms.
     fn min_retry_pause(&self, state: &StateGuard<'_>) -> Duration {
         RETRY_PAUSE.max(divide(state.validity.ttl().min(self.options.ttl()), 100))
     }

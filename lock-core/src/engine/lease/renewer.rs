@@ -1,8 +1,8 @@
 //! The renewer: a task that renews many leases with one call of the backend.
 //!
-//! Usually each batch of due renewals is sent by a task of its own, so that a slow request delays
-//! no other batch. Such concurrent calls overload a store that commits only one call at a time: the
-//! calls arrive faster than the store completes them, queue up, and all time out.
+//! Usually each batch of due renewals is sent by its own task, so that a slow request delays no
+//! other batch. This does not work for a store that commits only one call at a time. The concurrent
+//! calls would arrive faster than that store completes them, and would all time out.
 //!
 //! A store that commits one call at a time declares `Capabilities::merged_renewals`. All renewals
 //! with similar timeouts (a *timeout class*) are then sent by a single task, one call after
@@ -36,9 +36,9 @@ use crate::types::error::LockError;
 /// A request that waits to be sent in the next batch of renewals.
 pub(crate) struct Queued {
     lease: Arc<Lease>,
-    /// A requested change of the entry's expiry, with the channel for its result, or `None` for an
-    /// automatic renewal. It is boxed to keep `Queued` small, because most requests are automatic
-    /// renewals.
+    /// `None` for an automatic renewal. Otherwise, the requested change of the entry's expiry, and
+    /// the channel for its result. The value is boxed to keep `Queued` small, because most requests
+    /// are automatic renewals.
     update: Option<Box<(Update, UpdateReply)>>,
 }
 
@@ -56,8 +56,8 @@ impl Scheduled for Lease {
     }
 
     /// Renews the leases that are due. Renewals with the same timeout share a backend call. If the
-    /// store declares `merged_renewals`, it is enough that their timeouts round up to the same
-    /// value.
+    /// store has the capability `merged_renewals`, renewals with similar default timeouts share a
+    /// call too.
     fn handle_due(due: DueBatch<Self>) {
         let Some(call) = due.call else {
             return;
@@ -93,11 +93,13 @@ impl Scheduled for Lease {
 pub(super) struct Renewer {
     store: Arc<StoreClient>,
     schedule: Arc<Schedule>,
-    /// The timeout class that this task serves: the task sends all renewals whose timeouts round up
-    /// to this value. It is set only if the store handles one call at a time (`merged_renewals`).
-    /// If it is `None`, the task sends only its initial batch and the retries of that batch.
+    /// Identifies the group of renewals that this task sends. If the store handles only one call at
+    /// a time, renewals are grouped by their rounded-up timeout, and each group has one task. For
+    /// other stores this is `None`, and the task sends only its initial batch and the retries of
+    /// that batch.
     class: Option<Duration>,
-    /// The renewals and other changes of an expiry that this task sends in its next backend call.
+    /// The requests that the `Renewer` sends in its next backend call. Each is an automatic
+    /// renewal, or a holder's request to change the expiry of its entry.
     queued: Vec<Queued>,
     in_flight: Vec<(Queued, Sent)>,
 }
@@ -121,11 +123,12 @@ impl Renewer {
         response
     }
 
-    /// Sends the `queued` requests from a background task, which is usually a new one.
+    /// Sends the `queued` renewals and extensions from a background task. It spawns that task,
+    /// unless the requests can join a task that is already running.
     ///
-    /// A store that handles one call at a time gets only one task for each group of requests with a
-    /// similar timeout. `class` identifies that group. If the group already has a task, the
-    /// requests are added to that task's next call.
+    /// `class` is set for a store that handles one call at a time. Requests with similar timeouts
+    /// have the same class, and share one task. If a task for this class is already running, the
+    /// requests are added to its next call to the store.
     fn start(mut queued: Vec<Queued>, class: Option<Duration>) {
         let Some(Queued { lease, .. }) = queued.first() else {
             return;
@@ -166,8 +169,9 @@ impl Renewer {
         }
     }
 
-    /// Sends the queued requests in one backend call. If a renewal fails, and the call took longer
-    /// than the retry delay, the renewal is queued again for the next call.
+    /// Sends the queued requests in one backend call. A failed renewal is retried after a delay,
+    /// which counts from when the renewal was sent. If that delay has already passed when the call
+    /// returns, the renewal is queued for the next call.
     async fn send_queued(&mut self) {
         let sent_at = Moment::now();
         let (via_application, timeout) = self.start_queued(sent_at);
@@ -251,12 +255,13 @@ impl Renewer {
 ///
 /// The result depends on which fraction of its `timeout` the renewal took before it failed:
 ///
-/// - Less than a sixteenth: the request was rejected, so it did not wait for a connection.
-/// - A sixteenth or more, and the request was not applied: the connection is missing.
-/// - From a sixteenth to a half, with an unknown outcome: the connection counts as missing too,
-///   because a quorum reports an unknown outcome if only some of its stores are connected.
-/// - Half or more, with an unknown outcome: a connection exists but is unresponsive, and the
-///   backend replaces it.
+/// - Less than 1/16: returns `false`. Such a quick failure is a rejection, and not a wait for a
+///   connection.
+/// - At least 1/16, and the request was not applied: returns `true`.
+/// - From 1/16 to 1/2, and the outcome is unknown: returns `true`. A backend that needs a quorum of
+///   several stores reports an unknown outcome if only some of them are connected.
+/// - At least 1/2, and the outcome is unknown: returns `false`. A connection is open but
+///   unresponsive, and the backend replaces it.
 fn lacks_connection(outcome: &Outcome<Ownership>, took: Duration, timeout: Duration) -> bool {
     match outcome {
         Outcome::Answered(_) => false,

@@ -27,8 +27,8 @@ pub(super) struct State {
     /// Whether a renewal, another change of the entry's expiry, or a hand-over is in progress. Only
     /// one of these operations may run at a time: see `permit.rs`.
     pub(super) is_updating: bool,
-    /// Whether a task is waiting for an `UpdatePermit`, and must be woken when the lease may send
-    /// its next request.
+    /// Whether a call such as `extend` is waiting for its turn to send a request, and so must be
+    /// woken. A lease sends only one request at a time.
     pub(super) update_awaited: bool,
     /// Whether a database transaction may have verified that this lock is held. Such a transaction
     /// relies on the store to block the next holder until the transaction ends. A hand-off would
@@ -44,9 +44,9 @@ pub(super) struct State {
     pub(super) ended: Option<LossReason>,
     pub(super) entry: EntryState,
     pub(super) schedule_slot: Option<ScheduleSlot>,
-    /// Identifies the lock's wait queue, which this lease blocks while the lock is held. The value
-    /// is the queue's version number from when the blocking began, and a release needs it to
-    /// unblock the queue. Zero if this lease does not block the queue.
+    /// The version number that the lock's wait queue had when this lease began to block it. The
+    /// number changes whenever the queue gets a new head. A release needs it to unblock the queue,
+    /// so that the next waiter can proceed. Zero if this lease does not block the queue.
     pub(super) queue_generation: u64,
 }
 
@@ -55,25 +55,26 @@ pub(super) struct State {
 pub(super) enum NextRenewal {
     /// The next renewal is not due yet.
     Scheduled,
-    /// The renewal is due, and waits for this lease's request in flight to finish.
+    /// The renewal is due, but cannot be sent until an earlier request for this lease has finished.
     Blocked,
     /// The renewal is due, and will be sent with the next batch of renewals.
     Queued,
 }
 
-/// How the next automatic renewal is sent. A renewal is normally part of a batch. A retry takes
-/// another route if the backend may have panicked, or if the renewal thread seems to have no
-/// connection to the store.
+/// How the next automatic renewal is sent. It is normally batched with the renewals of other locks.
+/// The other variants are for a retry, after the previous renewal may have failed because of a
+/// panic in the backend or a missing connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Route {
-    /// The renewal is sent in a batch, from the runtime that runs the renewal timers.
+    /// The normal case: the renewal is batched with the renewals of other locks. The batch is sent
+    /// from the runtime that runs the renewal timers.
     Usual,
     /// The renewal is sent in a backend call of its own, because the previous call may have
     /// panicked, and another lock in the same batch may have caused the panic.
     Alone,
-    /// The renewal is sent from the application's runtime as well as from the library's renewal
-    /// thread. The previous renewal failed, probably because that thread was still connecting to
-    /// the store. The application's runtime already has a connection.
+    /// The renewal is sent from both the library's renewal thread and the application's runtime.
+    /// This is used after a renewal has failed, probably because the renewal thread was still
+    /// connecting to the store. The application's runtime already has a connection.
     Application,
 }
 
@@ -108,9 +109,9 @@ struct DeferredNotify<'a> {
     /// Set if the lease ended while the mutex was held: the lease, the time of its grant, and the
     /// reason why it ended. These are logged after the mutex is unlocked.
     ended: Option<(&'a Lease, Moment, LossReason)>,
-    /// If the lock was lost, this value keeps the lock's waiters blocked until it is dropped. It is
-    /// the last field to be dropped, so that the holder is notified of the loss before the next
-    /// waiter is woken.
+    /// Set if the lock was lost. The next waiter of this process cannot become the queue head until
+    /// this value is dropped. This field is dropped last, so that the holder is notified of the
+    /// loss before that waiter is woken.
     head_position: Option<HeadPosition>,
 }
 
@@ -130,8 +131,8 @@ impl<'a> StateGuard<'a> {
         self.notify.is_due = true;
     }
 
-    /// Wakes the calls, such as `extend`, that are waiting for their turn to send a request. A
-    /// lease allows only one request at a time.
+    /// Wakes the tasks that are waiting to send a request for this lease, for example in `extend`.
+    /// They wait because a lease allows only one request at a time.
     pub(super) fn notify_updates(&mut self) {
         if std::mem::take(&mut self.update_awaited) {
             self.notify();

@@ -42,8 +42,9 @@ pub(super) struct Update {
     pub(super) timeout: Duration,
     /// When to stop retrying. The update fails if the store has not responded by this time.
     pub(super) give_up: Deadline,
-    /// Whether the update stops when the lease ends. `false` for `keep_for` and for a dropped
-    /// guard, which change the entry of a lease that has ended already.
+    /// Whether to abandon this change of the entry's expiry if the lease ends. It is `false` if the
+    /// lease has already ended when the change is requested: in `keep_for`, and when the entry of a
+    /// dropped guard is shortened.
     pub(super) for_holder: bool,
     /// Whether this request is sent in the next batch of automatic renewals, instead of in a
     /// backend call of its own.
@@ -117,18 +118,18 @@ impl Lease {
         boxed(self.update_for_holder(permit, called, end, Renew::AtLeast)).await
     }
 
-    /// Changes the entry's expiry. The caller waits for the result for at most one operation
-    /// timeout, counted from the time `called`.
+    /// Changes the entry's expiry at the holder's request. `called` is the time at which the holder
+    /// asked for the change. This method returns at most one operation timeout after that time.
     ///
-    /// The request is not cancelled when the caller stops waiting, but gets a full operation
-    /// timeout of its own. Cancelling a request that shortens the entry would leave its outcome
-    /// unknown. The store could apply it after any later renewal, so renewals could no longer
-    /// extend the deadline.
+    /// The request continues after the caller stops waiting, and has a full operation timeout of
+    /// its own. Cancelling it would leave its outcome unknown. That is harmful if the request
+    /// shortens the entry: it could still reach the store and undo any later renewal, so no renewal
+    /// could safely extend the deadline.
     ///
-    /// A spawned task sends the request, so that it finishes even if the caller stops polling. A
-    /// stalled request would block all renewals, because a lease has only one request in flight at
-    /// a time. If the library's renewal thread renews the lease, the task runs on that thread, so a
-    /// caller that blocks its own runtime cannot stall the request either.
+    /// A lease has only one request in flight at a time, so an unfinished request would block all
+    /// its renewals. A spawned task therefore sends the request, and finishes it even if the caller
+    /// stops polling. If the lease is renewed on the library's renewal thread, the task runs there
+    /// too, and is unaffected if the caller blocks its own runtime.
     async fn update_for_holder(
         self: &Arc<Self>,
         permit: UpdatePermit,
@@ -139,9 +140,9 @@ impl Lease {
         let lease = Arc::clone(self);
         let timeout = self.options.op_timeout();
         let thread = self.schedule.thread();
-        // Batches of renewals must be sent from the runtime of the timer task, which triggers the
-        // renewals. Adding a request to a batch may spawn the batch's sender on the current
-        // runtime. So batch this request only if it runs on the timer task's runtime.
+        // Batch this request with the automatic renewals only if it will run on the same runtime as
+        // they do. Adding a request to a batch may spawn the task that sends the batch, and that
+        // task must not run on any other runtime.
         let shares_renewal_runtime = thread.is_some() || self.schedule.spawner().is_here();
         let update = Update {
             end,
@@ -192,7 +193,7 @@ impl Lease {
                     for_holder: false,
                     is_merged: false,
                 };
-                // If this request fails, the entry keeps its current expiry, and the lock only
+                // Ignore a failure to shorten the entry. The only consequence is that the lock
                 // stays busy for longer than intended.
                 drop(lease.send_update(update).await);
             }
@@ -204,8 +205,8 @@ impl Lease {
     /// `update.give_up` is reached.
     pub(super) async fn send_update(self: &Arc<Self>, update: Update) -> Result<(), LockError> {
         let _call = self.store().call();
-        // The delay between retries is a sixteenth of the timeout, so that several retries fit into
-        // one call of `extend`.
+        // Wait a sixteenth of the update's timeout between retries, so that an operation such as
+        // `extend` can retry several times before it gives up.
         let pause = RETRY_PAUSE.max(divide(update.timeout, 16));
         let mut unknown = None;
         loop {
@@ -215,9 +216,11 @@ impl Lease {
             let now = Moment::now();
             let is_last = !error.is_retryable() || update.give_up.left(&now) <= pause;
             // If an earlier request in this loop had an unknown outcome, the store may have applied
-            // it. So report `Unknown` instead of the last error. The exception is `Lost` before
-            // `update.end`, the requested expiry. From that time on, a missing entry proves no
-            // loss, because it may have expired as requested.
+            // it. So report `Unknown` instead of the last error.
+            //
+            // The exception is a `Lost` error that arrives before the requested expiry, because it
+            // proves that the lock was lost. After that time, the entry may simply have expired as
+            // requested.
             let is_loss =
                 matches!(error, LockError::Lost { .. }) && !update.end.left(&now).is_zero();
             if is_last {
@@ -244,9 +247,9 @@ impl Lease {
         self.finish_update(update, sent, outcome, Moment::now())
     }
 
-    /// Prepares a request that changes the entry's expiry, and records `now` as the time at which
-    /// it is sent. Fails if the update has run out of time, or if the holder asked for the update
-    /// and the lease has ended since.
+    /// Prepares the request for `update`, a change of the entry's expiry, and records `now` as its
+    /// send time. Fails if the time limit of `update` has passed. A change that the holder
+    /// requested also fails if the lease has ended in the meantime.
     pub(super) fn start_update(
         self: &Arc<Self>,
         update: &Update,
@@ -254,9 +257,8 @@ impl Lease {
     ) -> Result<Sent, LockError> {
         let mut state = self.state();
         self.check_deadline(&mut state, now);
-        // Check again that the lease has not ended. A background task sends this request to change
-        // the entry's expiry, so the holder may have released the lease since it asked for the
-        // change.
+        // Check again that the lease has not ended. This code runs in a background task, so the
+        // holder may have released the lock after it called a method such as `extend`.
         if let Some(reason) = state.ended.filter(|_| update.for_holder) {
             return Err(self.lost(reason));
         }
@@ -266,8 +268,9 @@ impl Lease {
         let ttl = if self.store().capabilities.any_ttl {
             update.end.left(&now).max(MIN_TTL)
         } else {
-            // This store can renew an entry only for the lock's configured ttl. So a retry asks for
-            // the full ttl too, although the entry then expires later than first requested.
+            // This store can renew an entry only for the lock's configured ttl, so always request
+            // the full ttl. If this request is a retry, the entry then expires later than
+            // originally requested.
             self.options.ttl()
         };
         let sent = state.validity.sending(now, ttl, update.how);

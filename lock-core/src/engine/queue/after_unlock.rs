@@ -1,5 +1,4 @@
-//! The work of a wait queue's state transition that must not run while the queue's *shard* is
-//! locked. A shard is a set of wait queues behind one mutex.
+//! Defers work until a wait queue's mutex is unlocked.
 //!
 //! Wakers and destructors run code of the application or of a backend. That code may use the same
 //! lock again, which would deadlock if the wait queue's mutex were still locked. So a function that
@@ -17,8 +16,8 @@ use crate::telemetry::catch_panic;
 #[must_use = "the next waiter is woken only if `run` is called"]
 pub(crate) struct AfterUnlock<H> {
     wake: Option<Waker>,
-    /// The wakers of the readers and semaphore tasks that may now send their attempts concurrently
-    /// with the current queue heads.
+    /// The wakers of the tasks that may now start to send attempts. These tasks wait for a read
+    /// lock or a semaphore, where several waiters can send attempts concurrently.
     joining: Vec<Waker>,
     _dropped: (
         Option<Waker>,
@@ -36,9 +35,9 @@ impl<H> AfterUnlock<H> {
         }
     }
 
-    /// Defers waking the tasks in `joining` until the wait queue's mutex is unlocked. These tasks
-    /// wait for a shared lock, and may now send their attempts concurrently with other such
-    /// waiters.
+    /// Defers waking the tasks in `joining` until the wait queue's mutex is unlocked. They are
+    /// waiters for a read lock or a semaphore that may now become additional queue heads, and send
+    /// attempts concurrently.
     pub(super) fn wake_joining(joining: Vec<Waker>) -> Self {
         Self {
             joining,

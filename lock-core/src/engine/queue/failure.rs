@@ -24,7 +24,8 @@ pub(crate) enum AttemptFailure {
 }
 
 impl AttemptFailure {
-    /// The failure for a lock that is busy, with an unknown holder.
+    /// Creates the failure which reports that the lock was busy at the time `at`, and that its
+    /// holder is unknown.
     pub(crate) fn busy(at: Moment) -> Self {
         Self::Busy {
             holder: Holder::new(),
@@ -78,7 +79,8 @@ impl AttemptFailure {
     }
 }
 
-/// Subtracts the time since `at`, when the holder was seen, from the remaining time of its entry.
+/// Updates the remaining time of the holder's entry by subtracting the time that has passed since
+/// `at`. `at` is when the holder was observed.
 fn aged(mut holder: Holder, at: Moment) -> Holder {
     let age = at.elapsed();
     holder.remaining = holder.remaining.map(|left| left.saturating_sub(age));

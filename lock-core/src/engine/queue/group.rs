@@ -11,8 +11,9 @@
 
 use super::heartbeat::Heartbeat;
 
-/// The initial limit on the readers or semaphore tasks of one queue that send attempts
-/// concurrently. Grants raise the limit, and a busy or failed attempt resets it to this value.
+/// How many waiters of one wait queue may initially send attempts concurrently, if they wait for a
+/// read lock or a semaphore. Grants raise this limit, and a busy or failed attempt resets it to
+/// this value.
 const MIN_SIZE: usize = 32;
 
 /// The maximum number of readers or semaphore tasks in one wait queue that may send attempts
@@ -20,9 +21,10 @@ const MIN_SIZE: usize = 32;
 /// one.
 const MAX_SIZE: usize = 1024;
 
-/// The readers or semaphore tasks that act as heads of one queue concurrently. For each member, the
-/// group stores its arrival number (rank) and the time by which it has promised to run again
-/// (heartbeat). A group always has at least one member.
+/// The waiters that are heads of the same wait queue at the same time, which is possible for a read
+/// lock or a semaphore. A group always has at least one member. Each member is stored with its
+/// sequence number in the order of arrival, and with a `Heartbeat` that says when to consider it
+/// stalled.
 pub(super) struct HeadGroup {
     members: Vec<(u64, Heartbeat)>,
 }
@@ -38,8 +40,9 @@ impl HeadGroup {
         self.members.len()
     }
 
-    /// Adds the waiter with the arrival number `rank` to the group. If it is a member already, only
-    /// updates `heartbeat`, the time by which it promises to run again.
+    /// Adds the waiter identified by `rank` to this group of queue heads. `heartbeat` says by when
+    /// the waiter must run again, or else it counts as stalled. If the waiter is already a member,
+    /// only its `heartbeat` is updated.
     pub(super) fn insert(&mut self, rank: u64, heartbeat: Heartbeat) {
         self.remove(rank);
         self.members.push((rank, heartbeat));
@@ -49,8 +52,9 @@ impl HeadGroup {
         self.members.retain(|(member, _)| *member != rank);
     }
 
-    /// Each member promises to run again by a certain time. This returns the latest of these times,
-    /// so that the group counts as stalled only when every member has missed its own time.
+    /// Returns the heartbeat that expires last in this group of queue heads. A heartbeat is a
+    /// task's promise to run again by a certain time. The group thus counts as stalled only when
+    /// the heartbeats of all its tasks have expired.
     pub(super) fn heartbeat(&self) -> Option<Heartbeat> {
         let heartbeats = self.members.iter().map(|(_, heartbeat)| *heartbeat);
         let first = self.members.first()?.1.since;
@@ -59,9 +63,9 @@ impl HeadGroup {
 }
 
 /// Returns how many tasks of one wait queue may send attempts concurrently for a read lock or a
-/// semaphore. The limit grows with `grants`, the number of consecutive granted attempts, so on a
-/// free lock it doubles with each round trip. It never exceeds `at_most`, the maximum number of
-/// holders of the lock.
+/// semaphore. `grants` is the number of consecutive granted attempts, and each of them raises the
+/// limit by one. So if all concurrent attempts are granted, the limit doubles in one round trip.
+/// The limit never exceeds `MAX_SIZE`, or `at_most`, the lock's maximum number of holders.
 pub(super) fn size_limit(at_most: u32, grants: usize) -> usize {
     let limit = MIN_SIZE.saturating_add(grants).min(MAX_SIZE);
     limit.min(usize::try_from(at_most).unwrap_or(usize::MAX))

@@ -64,9 +64,9 @@ impl<H: Holding> QueueHead<H> {
         Self {
             position: HeadPosition::new(queues, key, promotion.generation),
             rank,
-            // The previous head's place in the store's queue was requested for an exclusive lock.
-            // So if the new head wants a read lock or a semaphore, drop that place and the
-            // subscription to wake-ups.
+            // A new queue head inherits the previous head's subscription to wake-ups and its place
+            // in the store's queue. That place is for an exclusive lock, so drop both if the new
+            // head waits for a read lock or a semaphore permit.
             session: promotion.session.filter(|_| !promotion.is_member),
             lease: promotion.lease,
             took_over: promotion.took_over,
@@ -95,8 +95,8 @@ impl<H: Holding> QueueHead<H> {
         }
     }
 
-    /// A head that belongs to no queue. It sends a single attempt, which does not affect the
-    /// waiters.
+    /// Creates a `QueueHead` for a caller that sends a single attempt without joining the lock's
+    /// wait queue. The attempt does not affect the waiters in that queue.
     pub(crate) fn detached(queues: &Arc<WaitQueues<H>>, key: &LockKey) -> Self {
         Self::first(queues, key, 0, false)
     }
@@ -172,11 +172,12 @@ impl<H: Holding> QueueHead<H> {
         drop(replaced);
     }
 
-    /// Whether the wait queue has a next waiter whose hand-off requirements satisfy `predicate`.
-    /// Always `false` if this head is one of a group of readers or semaphore tasks.
+    /// Calls `predicate` with the next waiter's requirements for a hand-off, such as its ttl and
+    /// label, and returns the result. Returns `false` if the wait queue has no next waiter, or if
+    /// the caller waits for a read lock or a semaphore as part of a group of queue heads.
     ///
-    /// If this head created the queue, the first call assumes that there is no waiter yet and
-    /// returns `false`. This avoids locking the queue's mutex.
+    /// As an optimisation, the first call returns `false` without locking the queue's mutex if this
+    /// head created the wait queue. A new queue is unlikely to have a waiter yet.
     pub(crate) fn next_waiter_satisfies(
         &mut self,
         predicate: impl FnOnce(&HandoffRequirements) -> bool,
@@ -200,8 +201,8 @@ impl<H: Holding> QueueHead<H> {
         requirements: HandoffRequirements,
     ) -> Entered<H> {
         let position = &self.position;
-        // Rejoin the wait queue before this `QueueHead` is dropped. The drop makes the first waiter
-        // the new head, and that waiter may be this task.
+        // Rejoin the wait queue before `self` is dropped. Dropping it promotes the first waiter to
+        // queue head, and this task must already be in the queue in case it is the first waiter.
         position
             .queues
             .reenter(&position.key, self.rank, timeout, requirements)
@@ -226,9 +227,10 @@ impl<H: Holding> QueueHead<H> {
 
     /// Records in the wait queue that `lease` now holds the lock.
     ///
-    /// An exclusive holder blocks the wait queue until it releases the lock. The result is the
-    /// queue's version number, which the lease needs to [unblock](HeadPosition::restore) the queue.
-    /// The holder of a read lock or a semaphore leaves the queue instead, and the result is zero.
+    /// The holder of an exclusive lock stays at the front of the wait queue until it releases the
+    /// lock. This method then returns a number that identifies the holder's turn at the front. The
+    /// lease needs that number to [let the next waiter proceed](HeadPosition::restore). The holder
+    /// of a read lock or a semaphore leaves the queue instead, and the method returns zero.
     pub(crate) fn attach_lease(mut self, lease: &Arc<H>) -> u64 {
         if self.is_member {
             self.publish_grant();
@@ -251,9 +253,9 @@ impl<H: Holding> QueueHead<H> {
         std::mem::take(&mut self.position.generation)
     }
 
-    /// Records that the store has granted a shared lock (a read lock or a semaphore). Consecutive
-    /// grants raise the number of waiters that may send attempts concurrently. Also clears the last
-    /// failed attempt that the wait queue remembers, because it is now outdated.
+    /// Records that the store has granted a read lock or a semaphore permit. After consecutive
+    /// grants, more waiters may send attempts concurrently. Also clears the wait queue's record of
+    /// the last failed attempt, which the grant has made outdated.
     fn publish_grant(&self) {
         let mut shard = self.position.shard();
         let position = &self.position;
@@ -267,8 +269,9 @@ impl<H: Holding> QueueHead<H> {
         drop(failure);
     }
 
-    /// Gives up this task's place in the store's queue, and removes the task from the group of
-    /// readers or semaphore tasks that send attempts concurrently.
+    /// Removes this task from the group of queue heads, and gives up its place in the store's
+    /// queue. Such a group exists for a read lock or a semaphore, where several waiters may send
+    /// attempts concurrently.
     fn leave_group(&mut self) {
         let generation = std::mem::take(&mut self.position.generation);
         catch_panic(|| self.session = None);
@@ -307,9 +310,10 @@ impl<H: Holding> HeadPosition<H> {
         }
     }
 
-    /// Rebuilds a `HeadPosition` from `generation`, the queue's version number that a lease has
-    /// stored. Returns `None` if the number is zero, which means that the lease does not block the
-    /// wait queue.
+    /// Rebuilds the `HeadPosition` of a lease from the `generation` that the lease has saved. The
+    /// generation identifies one queue head: it changes whenever the wait queue gets a new head.
+    /// Returns `None` if `generation` is zero, which means that the lease is not keeping other
+    /// waiters from becoming the head.
     pub(crate) fn restore(
         queues: &Arc<WaitQueues<H>>,
         key: &LockKey,
@@ -318,9 +322,12 @@ impl<H: Holding> HeadPosition<H> {
         (generation != 0).then(|| Self::new(queues, key, generation))
     }
 
-    /// Consumes this `HeadPosition` without letting the next waiter become the head, and returns
-    /// the wait queue's version number. A lease stores only this number, to save memory, and later
-    /// rebuilds the `HeadPosition` with `restore`.
+    /// Converts this `HeadPosition` into a plain number, which a lease stores to save memory. The
+    /// next waiter does not become the queue head, as it would on drop. `restore` converts the
+    /// number back.
+    ///
+    /// The number is the wait queue's *generation*, which changes whenever the queue gets a new
+    /// head.
     pub(crate) fn into_generation(mut self) -> u64 {
         std::mem::take(&mut self.generation)
     }

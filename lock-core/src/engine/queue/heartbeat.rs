@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use crate::runtime::clock::Moment;
 
-/// The queue head's promise to run again within `timeout`, counted from `since`.
+/// Tells the other waiters when to consider the queue head stalled: if its task has not run again
+/// within `timeout` after `since`.
 #[derive(Clone, Copy)]
 pub(super) struct Heartbeat {
     pub(super) since: Moment,
@@ -20,9 +21,8 @@ pub(super) struct Heartbeat {
 }
 
 impl Heartbeat {
-    /// Creates the heartbeat of a queue head that sends an attempt at the time `since`. It tells
-    /// the other waiters that the head counts as stalled if its task has not run again within the
-    /// attempt's `timeout`.
+    /// Creates a `Heartbeat` for a queue head that sends an attempt at the time `since`. If the
+    /// head does not run again within `timeout`, the other waiters treat it as stalled.
     pub(super) fn attempt(since: Moment, timeout: Duration) -> Self {
         Self {
             since,

@@ -55,17 +55,17 @@
 //! [`OFFER_TIMEOUT`], and the waiters further back at least every [`MAX_POLL_INTERVAL`]. A waiter
 //! makes itself the head if it finds one of these tasks blocking the queue:
 //!
-//! - a queue head that is more than `OFFER_TIMEOUT` overdue (before each wait, a head announces
-//!   when it will run again);
-//! - a waiter that was woken to become the head, and has not done so within `OFFER_TIMEOUT`;
-//! - a holder whose deadline has passed, or whose release gets no response in time;
-//! - a head that gets no wake-ups and polls too slowly: it has slept for more than twice the
-//!   longest retry delay of the waiter that would replace it.
+//! - A queue head that should have run again more than `OFFER_TIMEOUT` ago. Before each wait, a
+//!   head announces when it will run again.
+//! - A waiter that was woken to become the head, and has not done so within `OFFER_TIMEOUT`.
+//! - A holder whose deadline has passed, or whose release gets no response in time.
+//! - A head that gets no wake-ups and polls the store too slowly. A waiter replaces such a head
+//!   once the head has slept for twice that waiter's longest retry delay.
 //!
-//! The first waiter may become the head as soon as it finds that a stalled task blocks the wait
-//! queue. Waiters further back wait longer, so that running waiters keep their order. The extra
-//! delay is one `OFFER_TIMEOUT` with 1 waiter ahead, two with 2 or 3 ahead, three with 4 to 7, and
-//! so on.
+//! If a stalled task blocks the wait queue, the first waiter may replace it immediately. The other
+//! waiters must wait before they do so, which gives the waiters ahead of them a chance to go first.
+//! This delay is `OFFER_TIMEOUT` (250 ms) with one waiter ahead, and grows by another 250 ms each
+//! time the number of waiters ahead doubles.
 //!
 //! A waiter that was overtaken because it was not polled is marked as *skipped*. All other waiters
 //! are *active*. A skipped waiter keeps its place in the queue, but until it is polled again, the
@@ -82,10 +82,10 @@
 //! Some stores do not queue the waiters of different processes. With such a store, the queue head
 //! delays its first attempt in two cases:
 //!
-//! - for a few milliseconds, so that other processes can get the lock: see
-//!   `fairness/hold_streak.rs`;
-//! - while a waiter of another process has asked to acquire the lock next: see
-//!   `fairness/claim_check.rs`.
+//! - If this process has held the lock for a long time, the queue head waits a few milliseconds, so
+//!   that other processes can get the lock. See `fairness/hold_streak.rs`.
+//! - If a waiter of another process has asked to acquire the lock next, the queue head waits to let
+//!   it go first. See `fairness/claim_check.rs`.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -147,12 +147,13 @@ pub(crate) trait Holding: Send + Sync + Sized + 'static {
     /// Tells the lease that its hand-off failed, because the chosen waiter did not accept the
     /// lease.
     ///
-    /// If `position` is `Some`, no other task has become the queue head, so the lease may be
-    /// offered to the next waiter. If it is `None`, another task has become the head and is sending
-    /// attempts, so the lease must be released.
+    /// `position` is the role of queue head. If it is `Some`, the lease has that role again, and
+    /// may be offered to the next waiter. If it is `None`, the lease must be released, because
+    /// another task has become the queue head and is sending attempts.
     fn returned(self: &Arc<Self>, position: Option<HeadPosition<Self>>);
 
-    /// Tells the holder that the first waiter has entered its queue.
+    /// Tells the holder's lease that a task of this process now waits for the lock. This is called
+    /// only if the wait queue had no waiters before.
     fn waiter_arrived(self: &Arc<Self>);
 }
 
@@ -192,11 +193,13 @@ impl<H: Holding> WaitQueues<H> {
         self.in_order.load(Ordering::Relaxed)
     }
 
-    /// Makes the caller the queue head for a single attempt, which it must send now and finish
-    /// within `timeout`. If another task is the head, and has no recent busy response, only the
-    /// store can tell whether the lock is busy. In that case the caller gets a
-    /// [detached](QueueHead::detached) `QueueHead`: it allows one attempt, but does not enter the
-    /// queue or affect its waiters.
+    /// Makes the caller the queue head for a single attempt. The caller must send the attempt now
+    /// and finish it within `timeout`.
+    ///
+    /// If another task is already the head, and the store has not recently reported the lock as
+    /// busy, the caller must ask the store itself. It then gets a [detached](QueueHead::detached)
+    /// `QueueHead`, which allows one attempt without joining the wait queue or affecting its
+    /// waiters.
     ///
     /// # Errors
     ///
@@ -233,9 +236,9 @@ impl<H: Holding> WaitQueues<H> {
                 shard.overtake(key, snapshot.generation, overdue, None, heartbeat)
             };
             if let Some(mut promotion) = promotion {
-                // The caller replaces a stalled waiter. If a lease was being handed off to that
-                // waiter, release it. The lease cannot be valid any more: a valid lease would have
-                // caused a busy error above.
+                // The caller replaces a stalled waiter as the queue head. If a lease was being
+                // handed off to that waiter, release the lease instead of using it. It is no longer
+                // valid: if it were, this method would already have reported the lock as busy.
                 if let Some(lease) = promotion.lease.take() {
                     catch_panic(|| lease.returned(None));
                 }
@@ -253,9 +256,9 @@ impl<H: Holding> WaitQueues<H> {
         }
     }
 
-    /// Checks that no task of this process blocks a shared lock on `key`. This check is for a
-    /// caller that makes one attempt and does not wait. That caller does not have to be the queue
-    /// head.
+    /// Checks that no task of this process holds `key` exclusively, which would block a shared
+    /// lock. This check is for a caller that makes a single attempt without waiting. The caller may
+    /// send that attempt without becoming the queue head.
     ///
     /// # Errors
     ///
@@ -282,8 +285,11 @@ impl<H: Holding> WaitQueues<H> {
     }
 
     /// Adds the caller to the wait queue of `key`. If there is no such queue, creates it with the
-    /// caller as its head. The head must then send its first attempt immediately. If the head has
-    /// not run again shortly after `timeout`, a waiter may replace it.
+    /// caller as its head.
+    ///
+    /// A caller that becomes the head must send its first attempt immediately. `timeout` is the
+    /// timeout of that attempt. If the head's task has not been polled again within `timeout` plus
+    /// a short grace period, another waiter may replace it as the head.
     pub(crate) fn enter_or_enqueue(
         self: &Arc<Self>,
         key: &LockKey,
@@ -342,8 +348,9 @@ impl<H: Holding> WaitQueues<H> {
         Entered::Waiter(waiter)
     }
 
-    /// Whether a lease still holds the lock `key`, and the lock's wait queue has no waiters. The
-    /// lease identifies itself by `generation`, the version of the wait queue that it remembers.
+    /// Whether the calling lease still holds the lock `key`, and no task of this process waits for
+    /// it. `generation` identifies the lease: it is the number that the wait queue assigned to the
+    /// lease's turn at the front.
     ///
     /// If the result is `true`, the next waiter to arrive notifies the lease through
     /// [`Holding::waiter_arrived`].
@@ -357,9 +364,9 @@ impl<H: Holding> WaitQueues<H> {
     /// Offers `lease` to the next waiter as a hand-off. Returns `None`, and changes nothing, in
     /// these cases:
     ///
-    /// - The wait queue's version number is no longer `generation`.
-    /// - There is no waiter. A waiter that was skipped because its future is not being polled does
-    ///   not count.
+    /// - The wait queue's head has changed since the caller saved `generation`, a number that
+    ///   changes with each new head.
+    /// - The queue has no waiter, or only waiters whose futures are not being polled.
     /// - `accepts` returns `false` for the next waiter.
     pub(crate) fn offer(
         &self,
@@ -383,8 +390,8 @@ impl<H: Holding> WaitQueues<H> {
         let Some(promotion) = promotion else {
             return false;
         };
-        // Create a `QueueHead` only to drop it: its destructor tells the offered lease that the
-        // hand-off has failed.
+        // Dropping a `QueueHead` that still has an offered lease tells that lease that its hand-off
+        // has failed. Reuse that code by creating a `QueueHead` and dropping it immediately.
         drop(QueueHead::new(self, key, promotion.generation, promotion));
         true
     }
@@ -441,15 +448,16 @@ impl HandoffRequirements {
         self.at_most != 1
     }
 
-    /// Whether this waiter could later get a hand-off from the queue head, if the head's attempt is
-    /// granted. `options` and `owner` are those of the head's attempt.
+    /// Whether the queue head could hand off its lease to this waiter, assuming that the store
+    /// grants the head's attempt. `options` and `owner` belong to that attempt.
     pub(crate) fn allow_handoff(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
         let is_released = options.guard() == GuardPolicy::Release;
         is_released && self.handoff.is_enabled() && self.match_lease(options, owner)
     }
 
-    /// Whether a lease has the ttl and the label that this waiter would request. After the hand-off
-    /// of any other lease, the store would show a wrong ttl or label.
+    /// Whether a lease has the ttl and the label that this waiter would request. A hand-off
+    /// requires both to match, because the entry in the store keeps its ttl and label. Always
+    /// `false` for a waiter for a read lock or a semaphore.
     pub(crate) fn match_lease(&self, options: &ResolvedOptions, owner: &Owner) -> bool {
         !self.is_shared() && self.ttl == options.ttl() && owner.has_label(self.label.as_deref())
     }

@@ -44,16 +44,17 @@ impl<H> Default for Shard<H> {
 /// What the caller must still do after it has removed a waiter from a queue.
 pub(super) enum Removal<H> {
     Done(AfterUnlock<H>),
-    /// The removed waiter had been offered a lease by hand-off. It has been made the queue head,
-    /// because only a head can pass that lease on to the next waiter or have it released.
+    /// The waiter left while a lease was being handed off to it, so the caller must pass that lease
+    /// on to the next waiter or have it released. Only a queue head can do that, so the departing
+    /// waiter has been made the head.
     MustReturnLease(Promotion<H>),
 }
 
-/// The result of a waiter's check for whether it may become the queue head.
+/// Whether a waiter became the queue head or must keep waiting.
 pub(super) enum Acceptance<H> {
     Promoted(Promotion<H>),
-    /// The waiter stays in the queue. `_waker` is no longer needed, but must be dropped only after
-    /// the queue's mutex is unlocked.
+    /// The waiter stays in the wait queue. The variant carries a waker that is no longer needed, so
+    /// that the caller can drop it after unlocking the queue's mutex.
     StillWaiting {
         _waker: Option<Waker>,
     },
@@ -65,9 +66,10 @@ impl<H: Holding> Shard<H> {
         self.last_generation
     }
 
-    /// Creates the queue of `key` with the caller as its head. Returns the new queue's version
-    /// number, which also serves as the caller's sequence number in the order of arrival. Returns
-    /// `None` if the key has a queue already.
+    /// Creates the wait queue of `key` with the caller as its head, or returns `None` if the key
+    /// already has one. The returned number has two uses. It is the queue's initial version, which
+    /// changes whenever the head is replaced. It is also the caller's sequence number, by which
+    /// waiters are sorted in order of arrival.
     pub(super) fn create(
         &mut self,
         key: &LockKey,
@@ -128,9 +130,10 @@ impl<H: Holding> Shard<H> {
     }
 
     /// Whether it is time for the queue head to check for a *claim*: another process's request to
-    /// get the lock next. Starts the timer for these checks if it is not running yet. Returns
-    /// `false` if the caller is no longer the head, which is the case if `generation` differs from
-    /// the wait queue's.
+    /// get the lock next. A timer schedules these checks, and this method starts it if necessary.
+    ///
+    /// `generation` identifies the caller's turn as the queue head. If that turn is over, returns
+    /// `false`.
     pub(super) fn is_claim_check_due(
         &mut self,
         key: &LockKey,
@@ -164,8 +167,8 @@ impl<H: Holding> Shard<H> {
         self.leave_head(key, generation, None, false)
     }
 
-    /// Removes the waiter with the arrival number `rank`. If that waiter was chosen as the next
-    /// queue head, the next waiter is chosen instead.
+    /// Removes the waiter identified by `rank` from the wait queue. If that waiter was chosen as
+    /// the next queue head, the next waiter is chosen instead.
     pub(super) fn remove_waiter(&mut self, key: &LockKey, rank: u64) -> Removal<H> {
         let next = self.next_generation();
         let Some(queue) = self.queues.get_mut(key) else {
@@ -193,13 +196,15 @@ impl<H: Holding> Shard<H> {
 
     /// Makes the caller the head of the wait queue, in place of a stalled task.
     ///
-    /// - `generation` is the version number that the queue had when the caller noticed the stall.
+    /// - `generation` identifies the queue head at the time when the caller noticed the stall. The
+    ///   number changes whenever the wait queue gets a new head.
     /// - `overdue` is how long the task has been stalled.
-    /// - `rank` is the caller's arrival number, or `None` if the caller is not in the queue.
+    /// - `rank` is the sequence number that the caller got when it joined the wait queue, or `None`
+    ///   if the caller is not in the queue.
     ///
-    /// Returns `None` if the queue head has changed in the meantime, or if `overdue` is still too
-    /// short. The required time grows with the number of waiters ahead of the caller, so that they
-    /// get the first chance to replace the stalled task.
+    /// Returns `None` if the queue head has changed since the caller noticed the stall, or if the
+    /// caller must wait longer before it may take over. The more waiters are ahead of the caller,
+    /// the longer it must wait, so that those waiters get the first chance.
     pub(super) fn overtake(
         &mut self,
         key: &LockKey,
@@ -213,9 +218,9 @@ impl<H: Holding> Shard<H> {
         let before = rank.unwrap_or(u64::MAX);
         let mut ahead = queue.waiters.active_before(before);
         if let QueueState::Offered(offer) = &queue.state {
-            // The stalled task is a waiter that has not accepted the offer to become the queue
-            // head. The caller need not give it time to replace itself, so do not count it among
-            // the waiters ahead of the caller.
+            // A waiter was invited to become the queue head, but has stalled, and the caller wants
+            // to replace it. The caller first gives the waiters ahead of it time to do so. Do not
+            // count the stalled waiter among them.
             let counts = offer.rank < before && queue.waiters.is_active(offer.rank);
             ahead = ahead.saturating_sub(usize::from(counts));
         }
@@ -226,11 +231,12 @@ impl<H: Holding> Shard<H> {
         Some(queue.promote(next, rank, heartbeat))
     }
 
-    /// Makes the waiter with the arrival number `rank` a queue head in either of two cases:
+    /// `rank` identifies a waiter by its sequence number in the order of arrival. This method makes
+    /// that waiter a queue head in either of two cases:
     ///
-    /// - The waiter was chosen as the next head.
-    /// - The current heads are a group of readers or semaphore tasks, and the waiter may join that
-    ///   group.
+    /// - The waiter was chosen as the next head of the wait queue.
+    /// - The waiter may join the current heads. The wait queue of a read lock or a semaphore can
+    ///   have several heads, which send their attempts concurrently.
     ///
     /// If the waiter must keep waiting, this stores `waker` to wake it later.
     pub(super) fn accept_offer(
@@ -263,8 +269,9 @@ impl<H: Holding> Shard<H> {
         }
     }
 
-    /// Cancels the pending hand-off of `lease`. The waiter that did not accept the lease is marked
-    /// as skipped, so that other waiters go first until it is polled again.
+    /// Cancels the hand-off of `lease`, which the chosen waiter has not accepted. That waiter stays
+    /// in the wait queue, but the other waiters take priority over it until its future is polled
+    /// again.
     pub(super) fn withdraw_offer(
         &mut self,
         key: &LockKey,

@@ -21,33 +21,37 @@ pub(super) struct QueueSnapshot<H> {
     pub(super) generation: u64,
     position: Position<H>,
     pub(super) waiters_ahead: usize,
-    /// Whether the waiter that was chosen as the next queue head is already known to be stalled: it
-    /// was skipped once, and its future has not been polled since. If so, another waiter may
-    /// replace it immediately.
+    /// Whether the waiter that was chosen as the next queue head is known to be stalled: it missed
+    /// an earlier turn, and its future has not been polled since. If so, another waiter may replace
+    /// it immediately.
     pub(super) offered_to_skipped: bool,
 }
 
-/// What the task at the front of the queue is doing. A group of readers or semaphore tasks that
-/// send attempts concurrently counts as a single task in the state `Acquiring`.
+/// The state at the front of a wait queue: the queue head is acquiring the lock, a task holds the
+/// lock, or a waiter has been invited to become the head. `Acquiring` also covers a group of
+/// readers or semaphore tasks that send their attempts concurrently.
 enum Position<H> {
     Acquiring(Option<Heartbeat>),
     Held(Weak<H>),
     Offered(Offer<H>),
 }
 
-/// Whether the task at the front of the queue has missed the time by which it had to make progress.
+/// Whether the task at the front of the wait queue has stalled. For example, a queue head has
+/// stalled if its task is not polled in time, and a holder has stalled if its deadline has passed.
 #[derive(Clone, Copy)]
 pub(super) enum Lateness {
-    /// The task at the front of the wait queue has stalled, so the first waiter may replace it. The
-    /// value is how long ago the task should have made progress.
+    /// The task that holds the lock, or whose turn it is to acquire it, has stalled. The next
+    /// waiter may take over as the queue head. The value is how late the stalled task is.
     Overdue(Duration),
-    /// The task has this much time left before it counts as stalled.
+    /// The task at the front of the wait queue is not late yet. It counts as stalled if it makes no
+    /// progress within this time.
     DueIn(Duration),
 }
 
 impl<H> WaitQueue<H> {
-    /// Copies the queue's state for the waiter with the arrival number `rank`. A caller that is not
-    /// in the queue passes `None`, and counts as behind all waiters.
+    /// Returns a snapshot of the wait queue as one waiter sees it, including how many waiters are
+    /// ahead of it. `rank` is that waiter's sequence number in the order of arrival. A caller that
+    /// is not in the queue passes `None`, and all waiters then count as ahead of it.
     pub(super) fn snapshot(&self, rank: Option<u64>) -> QueueSnapshot<H> {
         let (position, offered_to_skipped) = match &self.state {
             QueueState::Acquiring(heartbeat) => (Position::Acquiring(Some(*heartbeat)), false),
@@ -81,12 +85,13 @@ impl<H: Holding> QueueSnapshot<H> {
         matches!(self.position, Position::Acquiring(_))
     }
 
-    /// Returns whether the task at the front of the wait queue has stalled, so that the next waiter
-    /// may replace it. A task has stalled if it has missed the time by which it had to make
-    /// progress.
+    /// Returns whether the queue head or the holder has stalled, in which case a waiter may replace
+    /// it. A task has stalled if it has missed the time by which it had to make progress. The
+    /// result says how long ago that time passed, or how much time is left.
     ///
-    /// `max_delay` is the caller's longest retry delay. A queue head that polls without wake-ups
-    /// may sleep for at most twice that delay before it counts as stalled.
+    /// `max_delay` is the longest retry delay of the waiter that makes this check. A queue head
+    /// that gets no wake-ups also counts as stalled once it has slept for twice `max_delay`. This
+    /// keeps a head that polls slowly from delaying a waiter that would poll faster.
     pub(super) fn lateness(&self, now: Moment, max_delay: Option<Duration>) -> Lateness {
         let (since, limit) = match &self.position {
             Position::Acquiring(None) => return Lateness::Overdue(Duration::MAX),
@@ -120,9 +125,9 @@ impl<H: Holding> QueueSnapshot<H> {
         }
     }
 
-    /// Returns how long the waiter sleeps before it checks the queue again. `left` is the time
-    /// until the task at the front of the queue counts as stalled. Waiters further back check less
-    /// often.
+    /// Returns how long the waiter sleeps before it checks the wait queue again. Waiters further
+    /// back check less often. `left` says how soon the task at the front of the queue will count as
+    /// stalled.
     pub(super) fn next_check(&self, left: Duration) -> Duration {
         let factor = doublings(self.waiters_ahead).saturating_add(1);
         let interval = OFFER_TIMEOUT.saturating_mul(factor);

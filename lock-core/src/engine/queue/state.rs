@@ -24,11 +24,11 @@ pub(super) struct WaitQueue<H> {
     /// Why the head's last attempt failed. `None` before the first response, and after a grant.
     pub(super) last_failure: Option<Box<AttemptFailure>>,
     /// Tracks how long this process has had the lock, so that it can pause to let other processes
-    /// acquire it. Tracking starts with the first release that goes to the store while local
-    /// waiters are queued.
+    /// acquire it. This is `None` until the process first releases the lock in the store while the
+    /// wait queue has waiters.
     streak: Option<Box<HoldStreak>>,
-    /// When to check whether a waiter of another process has asked to acquire the lock next. The
-    /// timer is `None` until a queue head first asks whether such a check is due.
+    /// The timer for the periodic check of whether a waiter of another process has asked to acquire
+    /// the lock next. It is created on first use.
     pub(super) claim_timer: Option<ClaimTimer>,
 }
 
@@ -39,7 +39,7 @@ pub(super) enum QueueState<H> {
     Offered(Offer<H>),
 }
 
-/// An invitation to the waiter with the arrival number `rank` to become the queue head. In a
+/// An invitation to one waiter to become the queue head. `rank` identifies that waiter. In a
 /// hand-off, the invitation includes the previous holder's lease.
 pub(super) struct Offer<H> {
     pub(super) rank: u64,
@@ -50,8 +50,8 @@ pub(super) struct Offer<H> {
 /// The values that a task receives from the queue when it becomes the head.
 pub(super) struct Promotion<H> {
     pub(super) generation: u64,
-    /// Whether the task shares the role of queue head with a group. Waiters for a read lock or a
-    /// semaphore form such a group, so that they can send their attempts concurrently.
+    /// Whether the task waits for a read lock or a semaphore. Several such tasks can be queue heads
+    /// at the same time, so that they can send their attempts concurrently.
     pub(super) is_member: bool,
     /// The wakers that the new queue head must wake. They belong to other waiters for a read lock
     /// or a semaphore, which may send their attempts concurrently with the head.
@@ -106,10 +106,9 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Lets the waiter with the arrival number `rank` join the group that is acquiring a shared
-    /// lock. The members of this group (readers or semaphore tasks) send their attempts
-    /// concurrently. Returns `None` if the wait queue has no such group, or if the waiter may not
-    /// join it yet.
+    /// Adds a waiter to the group of readers or semaphore tasks that send their attempts
+    /// concurrently. `rank` identifies the waiter. Returns `None` if the wait queue has no such
+    /// group, or if the waiter may not join it yet.
     pub(super) fn join(
         &mut self,
         rank: u64,
@@ -165,8 +164,8 @@ impl<H: Holding> WaitQueue<H> {
         }
     }
 
-    /// Makes the waiter with the arrival number `rank` the queue head. If `rank` is `None`, the new
-    /// head is a caller that was not in the queue.
+    /// Makes a task the head of the wait queue. `rank` identifies the task among the waiters, which
+    /// are numbered in order of arrival. It is `None` for a task that was not waiting in the queue.
     pub(super) fn promote(
         &mut self,
         generation: u64,
@@ -181,8 +180,9 @@ impl<H: Holding> WaitQueue<H> {
         };
         let waiter = rank.and_then(|rank| self.waiters.remove(rank));
         // Readers and semaphore tasks can normally be queue heads together, and send their attempts
-        // concurrently. But if this task was offered an exclusive lease, it becomes the only head.
-        // It cannot use that lease, and only a sole head can pass a lease on or have it released.
+        // concurrently. But a task that was offered a hand-off becomes the only head. The offered
+        // lease is exclusive, so a reader or semaphore task must pass it on or have it released.
+        // Only a sole head can do that.
         let member = waiter
             .as_ref()
             .filter(|waiter| waiter.requirements.is_shared() && lease.is_none());
@@ -214,9 +214,10 @@ impl<H: Holding> WaitQueue<H> {
         next.waker.take()
     }
 
-    /// Offers `lease` and the position of queue head to the first waiter. Returns `None` and
-    /// changes nothing if that waiter is marked as not being polled, or if `accepts` returns
-    /// `false` for the waiter's hand-off requirements.
+    /// Offers `lease` to the first waiter, and invites that waiter to become the queue head.
+    /// `accepts` decides whether the lease meets the waiter's requirements, such as its ttl.
+    /// Returns `None` and changes nothing if `accepts` returns `false`, or if the waiter is being
+    /// skipped because its future is not polled.
     pub(super) fn offer_lease(
         &mut self,
         generation: u64,
@@ -238,9 +239,9 @@ impl<H: Holding> WaitQueue<H> {
     }
 }
 
-/// Returns the factor by which a waiter's delay grows with the number of waiters `ahead` of it.
-/// Before a waiter replaces a stalled queue head, it waits for `OFFER_TIMEOUT` multiplied by this
-/// factor.
+/// Returns a multiplier for how long a waiter waits before it replaces a stalled queue head. The
+/// multiplier grows with `ahead`, the number of waiters in front of this one, so that they get the
+/// first chance to replace the head.
 ///
 /// The factor is the bit length of `ahead`: 0 for no waiter, 1 for one waiter, 2 for two or three
 /// waiters, and so on.

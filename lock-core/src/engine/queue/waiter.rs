@@ -1,5 +1,5 @@
-//! A waiter in a queue. It has no time limit of its own: `engine/acquire/wait.rs` decides when it
-//! gives up.
+//! A waiter in the wait queue of this process. This module does not limit how long it waits:
+//! `engine/acquire/wait.rs` decides when the waiter gives up.
 //!
 //! A waiter sleeps until it is woken to become the queue head. It also checks the queue on a timer,
 //! because the task ahead of it may never run again.
@@ -23,7 +23,7 @@ pub(crate) struct QueuedWaiter<H: Holding> {
     queues: Arc<WaitQueues<H>>,
     key: LockKey,
     rank: u64,
-    /// The time limit of the waiter's first attempt, once it is the head.
+    /// The timeout of the first attempt that this waiter sends after it becomes the queue head.
     timeout: Duration,
     is_queued: bool,
 }
@@ -53,8 +53,10 @@ impl<H: Holding> QueuedWaiter<H> {
     }
 
     /// Makes this waiter the queue head if its turn has come, or if the current head has stalled.
-    /// `max_delay` is this waiter's longest retry delay. A head that polls without wake-ups counts
-    /// as stalled at the latest after twice that delay.
+    ///
+    /// `max_delay` is this waiter's longest retry delay. If the current head gets no wake-ups and
+    /// has slept for twice `max_delay`, it polls the store too slowly for this waiter, and also
+    /// counts as stalled.
     pub(crate) fn check(&mut self, now: Moment, max_delay: Option<Duration>) -> QueueCheck<H> {
         let heartbeat = Heartbeat::attempt(now, self.timeout);
         let (promotion, snapshot) = {
@@ -116,10 +118,10 @@ impl<H: Holding> QueuedWaiter<H> {
         .await
     }
 
-    /// Lets a waiter for a shared lock or a semaphore send one last attempt before it gives up. The
-    /// wait queue limits how many of these waiters send attempts concurrently, so the lock may have
-    /// room for a waiter that is still queued. Returns `None` if the waiter is also blocked for
-    /// another reason, such as an exclusive waiter ahead of it.
+    /// Lets a queued waiter for a shared lock or a semaphore send one last attempt before it gives
+    /// up. The lock may have room for this waiter, because only a limited number of this process's
+    /// waiters may send attempts concurrently. Returns `None` if anything but that limit blocks the
+    /// waiter, such as an exclusive waiter ahead of it.
     pub(crate) fn pass_group(&self) -> Option<QueueHead<H>> {
         let shard = self.queues.shard(&self.key);
         let queue = shard.queues.get(&self.key)?;

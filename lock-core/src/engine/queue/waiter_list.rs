@@ -1,7 +1,7 @@
 //! The waiters of one queue, in FIFO order. This is plain data, and wakes no tasks.
 //!
-//! A waiter whose future is not being polled is skipped, but stays in the list. So it delays no
-//! other waiter, and regains its place in the order when it is polled again.
+//! If a waiter's future is not polled in time when its turn comes, the waiters behind it go first.
+//! The waiter stays in the list, and regains its original place when it is polled again.
 
 use std::collections::VecDeque;
 use std::task::Waker;
@@ -17,8 +17,8 @@ pub(super) struct Waiters(Option<Box<List>>);
 #[derive(Default)]
 struct List {
     waiters: VecDeque<Waiter>,
-    /// The subscription and the place in the store's queue that the last head has left to the next
-    /// head.
+    /// What the previous queue head left for the next one to reuse: its subscription to wake-ups,
+    /// and its place in the store's queue.
     session: Option<Box<StoreSession>>,
     /// How many consecutive attempts of readers or semaphore tasks were granted. A busy or failed
     /// attempt resets the count.
@@ -29,8 +29,8 @@ pub(super) struct Waiter {
     /// Waiters that arrived earlier have a lower rank.
     pub(super) rank: u64,
     pub(super) waker: Option<Waker>,
-    /// Whether another task became the queue head because this waiter was not polled in time. The
-    /// next poll of this waiter clears the flag.
+    /// Whether this waiter missed its turn to become the queue head, because its future was not
+    /// polled in time. The flag is cleared when the future is polled again.
     pub(super) skipped: bool,
     pub(super) requirements: HandoffRequirements,
 }
@@ -68,9 +68,9 @@ impl Waiters {
         }
     }
 
-    /// Returns the waiting readers or semaphore tasks that may now become additional queue heads
-    /// and send attempts concurrently. `members` is the current number of heads. Ignores waiters
-    /// that are marked as skipped because they were not polled in time.
+    /// Returns the waiters that may start to send attempts now. For a read lock or a semaphore, a
+    /// limited number of waiters may send attempts concurrently, and `members` is how many already
+    /// do. Leaves out waiters that missed their turn because their futures were not polled.
     pub(super) fn joining(&mut self, members: usize) -> impl Iterator<Item = &mut Waiter> {
         let grants = self.0.as_ref().map_or(0, |list| list.grants_in_a_row);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);
@@ -82,21 +82,23 @@ impl Waiters {
         })
     }
 
-    /// Whether the waiter with the arrival number `rank`, and all waiters ahead of it, are readers
-    /// or semaphore tasks.
+    /// Whether the waiter identified by `rank` and all waiters ahead of it wait for a shared lock
+    /// (a read lock or a semaphore).
     pub(super) fn are_shared_up_to(&self, rank: u64) -> bool {
         let mut leading = self.iter().take_while(|waiter| waiter.rank <= rank);
         leading.all(|waiter| waiter.requirements.is_shared())
     }
 
-    /// The number of waiters that arrived before the waiter with the arrival number `rank`.
+    /// Counts the waiters ahead of the waiter `rank`. Waiters are numbered in order of arrival, and
+    /// `rank` is such a number.
     pub(super) fn count_before(&self, rank: u64) -> usize {
         let (Ok(index) | Err(index)) = self.index(rank);
         index
     }
 
-    /// Finds the index of the waiter with the arrival number `rank`. As with `binary_search`, `Err`
-    /// has the index at which a missing waiter would be inserted.
+    /// Finds the index of a waiter by its `rank`, a sequence number that each waiter gets when it
+    /// joins the wait queue. If the waiter is missing, returns `Err` with the index at which to
+    /// insert it, like `binary_search`.
     fn index(&self, rank: u64) -> Result<usize, usize> {
         let Some(list) = &self.0 else {
             return Err(0);
@@ -134,16 +136,17 @@ impl Waiters {
         self.0.as_mut()?.waiters.get_mut(index)
     }
 
-    /// Returns the waiter that should become the next queue head: the first waiter that was not
-    /// skipped for not being polled. If all waiters were skipped, returns the first of them.
+    /// Returns the waiter that should become the next queue head. This is normally the first
+    /// waiter. Waiters whose futures are not being polled are passed over, unless there are no
+    /// others.
     pub(super) fn front(&mut self) -> Option<&mut Waiter> {
         let active = self.iter().position(|waiter| !waiter.skipped);
         let list = self.0.as_mut()?;
         list.waiters.get_mut(active.unwrap_or_default())
     }
 
-    /// The number of waiters that arrived before the waiter `rank`, without those that were skipped
-    /// because they are not being polled.
+    /// Counts the waiters ahead of the waiter whose position in arrival order is `rank`. A waiter
+    /// does not count if it has missed its turn, and its future has not been polled since.
     pub(super) fn active_before(&self, rank: u64) -> usize {
         let ahead = self.iter().take(self.count_before(rank));
         ahead.filter(|waiter| !waiter.skipped).count()
@@ -157,8 +160,8 @@ impl Waiters {
         waiter.is_some_and(|waiter| !waiter.skipped)
     }
 
-    /// Marks all waiters whose arrival number is lower than `rank` as skipped. Other waiters go
-    /// ahead of a skipped waiter until its future is polled again.
+    /// Marks all waiters that arrived before the waiter `rank` as skipped. Other waiters may
+    /// overtake a skipped waiter until its future is polled again.
     pub(super) fn skip_before(&mut self, rank: u64) {
         let end = self.count_before(rank);
         let waiters = self.0.iter_mut().flat_map(|list| &mut list.waiters);

@@ -32,9 +32,9 @@ use crate::types::key::LockKey;
 use crate::types::owner::Owner;
 use crate::types::released::Released;
 
-/// Decides whether a failed release is retried while its runtime shuts down. A release that fails
-/// faster than this was probably rejected, and is not retried. A release that fails more slowly is
-/// retried, because it may only have been waiting for a connection to open.
+/// While a runtime shuts down, a failed release is retried only if its request took at least this
+/// long. Such a request may only have been waiting for a connection to open. A request that failed
+/// sooner was probably rejected.
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
 /// A drop guard that spawns a background task to release an owner's entry, unless `cancel` was
@@ -47,8 +47,8 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
     timeouts: Timeouts,
     latest_expiry: Deadline,
     may_appear_later: bool,
-    /// Any value that must not be dropped until the first release request gets a response or fails,
-    /// such as a guard that blocks the lock's wait queue.
+    /// A value that is kept alive until the first release request gets a response or fails. For
+    /// example, it can keep the next waiter of this process from sending an attempt before then.
     keep: Option<K>,
     is_repeated: bool,
     is_done: bool,
@@ -67,16 +67,16 @@ struct BackgroundRelease<T> {
     /// Whether the attempt that creates the entry may still be in transit. If so, one release is
     /// not enough, because the entry may appear after that release.
     may_appear_later: bool,
-    /// Any value that must not be dropped until the first release request gets a response or fails,
-    /// such as a guard that blocks the lock's wait queue.
+    /// A value that is kept alive until the first release request gets a response or fails. For
+    /// example, it can be a guard that makes the waiters of this process wait until it is dropped.
     until_response: Option<T>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
     /// How long the last request for this entry took.
     took: Duration,
-    /// Makes a shutdown wait for this task. It is set to `None` when the task only keeps releasing
-    /// as a precaution, in case a stalled attempt still creates the entry. A shutdown does not wait
-    /// for those releases.
+    /// Makes a shutdown wait for this task while it is `Some`. In its last phase, the task repeats
+    /// the release only as a precaution, in case a stalled attempt still creates the entry. This
+    /// field is then `None`, so that a shutdown does not wait for that phase.
     call: Option<InFlightCall>,
     /// Why the last release has failed, for the log.
     error: Option<BackendError>,
@@ -100,7 +100,8 @@ impl ReleaseOutcome {
 }
 
 impl<'a> CleanupGuard<'a> {
-    /// Creates the guard for an attempt that is about to be sent.
+    /// Creates a `CleanupGuard` for an attempt that is about to be sent. Unless it is cancelled,
+    /// dropping it releases any entry that the attempt creates.
     pub(crate) fn for_attempt(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -118,13 +119,13 @@ impl<'a> CleanupGuard<'a> {
 impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
-    /// `keep` has two effects:
+    /// `keep` is an optional value for the background release task to hold. It also determines how
+    /// that task treats a missing entry:
     ///
-    /// - With `Some`, the value stays alive until the first background release gets a response or
-    ///   fails.
-    /// - `None` means that the caller sends a release of its own before it drops the guard. That
-    ///   release may remove the entry first, so the background release does not report a missing
-    ///   entry as a lost lock.
+    /// - If it is `Some`, its value is not dropped until the first background release gets a
+    ///   response or fails.
+    /// - If it is `None`, the caller is expected to send a release itself, which may remove the
+    ///   entry first. So the background release does not report a missing entry as a lost lock.
     pub(crate) fn for_entry(
         store: &'a Arc<StoreClient>,
         releases: &'a Arc<ReleaseLimiter>,
@@ -148,14 +149,15 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
         }
     }
 
-    /// Records that the attempt was granted. The attempt can then no longer create the entry after
-    /// it was released, so the cleanup does not need to watch for that.
+    /// Records that the attempt was granted. The attempt is thus no longer in transit, so the
+    /// cleanup need not handle the case that it reaches the store after the release.
     pub(crate) fn granted(mut self) -> Self {
         self.may_appear_later = false;
         self
     }
 
-    /// Records that another release of the same entry is being sent, and may remove it first.
+    /// Records that the same entry is also being released by another request. If that request
+    /// arrives first, this release finds no entry, which then does not mean that the lock was lost.
     pub(crate) fn repeated(mut self) -> Self {
         self.is_repeated = true;
         self
@@ -214,9 +216,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     async fn run(&mut self, delay: Option<EndDelay>) {
         if self.call.is_none() {
             // The runtime shut down, and this task was restarted on another thread. The task has
-            // already sent its required releases, and was only watching for an entry that a stalled
-            // attempt might still create. That precaution must not delay the exit of the process,
-            // so stop here.
+            // already finished the releases that a shutdown waits for. It was only sending extra
+            // releases, in case a delayed attempt still creates its entry in the store. Stop here,
+            // because those extra releases must not delay the exit of the process.
             return;
         }
         let was_slow = needs_permit(self.took, self.timeouts);
@@ -245,9 +247,9 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
 }
 
 impl<T: Send + Sync> BackgroundRelease<T> {
-    /// Keeps sending releases after an attempt that got no response. The attempt may still reach
-    /// the store, and create its entry after a release has found nothing to remove. The caller has
-    /// already sent one release, and `last` is its result.
+    /// Cleans up after an attempt that got no response, by sending repeated release requests. One
+    /// release is not enough, because the attempt may reach the store later and create its entry
+    /// then. `last` is the result of the first release, which the caller has already sent.
     async fn watch_for_entry(&mut self, mut last: ReleaseOutcome, was_slow: bool) {
         let store = Arc::clone(&self.store);
         let mut pause = self.timeouts.usual;
@@ -261,9 +263,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // Send one more release if this one found no entry and the previous one had an unknown
-            // outcome. The store may be recovering from a stall, and may process requests out of
-            // order. So the attempt that got no response could still create its entry.
+            // If a release finds no entry right after a release with an unknown outcome, send one
+            // more. The store may be recovering from a stall and processing requests out of order,
+            // so a delayed attempt to acquire the lock could still create the entry.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
@@ -276,9 +278,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
                 return store.losses.left_to_expire(&self.key, self.error.as_ref());
             }
         }
-        // Second phase, only if the attempt or the store was slow: the attempt's write may still be
-        // stalled in the store. So keep sending releases until one removes the entry, or until the
-        // entry must have expired. A shutdown cancels this phase.
+        // The attempt got no response. If it was slow, or the store is slow now, its write may
+        // still be stalled in the store. In that case, keep sending releases until one removes the
+        // entry, or until the entry must have expired. A shutdown cancels these extra releases.
         self.call = None;
         is_missing &= was_slow || store.is_slow();
         let watch = async {
@@ -300,9 +302,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         pause.saturating_mul(2).min(longest).min(self.time_left())
     }
 
-    /// Sleeps for `pause` before the release is retried. During a shutdown, sleeps for at most one
-    /// operation timeout, so that the retry is sent before the shutdown times out. Without this
-    /// limit, the backoff after a long outage would be too long for that.
+    /// Sleeps for `pause` before the release is retried. A shutdown shortens the sleep to at most
+    /// one operation timeout. After a long outage, `pause` can be so long that the shutdown would
+    /// otherwise time out before the retry is sent.
     async fn pause(&mut self, pause: Duration) {
         let start = Moment::now();
         let shortest = pause.min(self.timeouts.usual);
@@ -317,8 +319,8 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     }
 
     /// Returns how much longer the entry may exist in the store. The result includes a margin of
-    /// one operation timeout, because the store may have applied the request that set the expiry
-    /// late.
+    /// one operation timeout, because a request that reaches the store late also makes the entry
+    /// expire late.
     fn time_left(&self) -> Duration {
         let now = Moment::now();
         let past = self.latest_expiry.past(&now);
@@ -326,16 +328,16 @@ impl<T: Send + Sync> BackgroundRelease<T> {
         self.latest_expiry.left(&now).saturating_add(extra)
     }
 
-    /// Like [`release`](Self::release), for a runtime that is shutting down and waits for the
-    /// result. The process may exit afterwards, so a release that fails slowly is retried
-    /// immediately.
+    /// Like [`release`](Self::release), but for use while a runtime shuts down. The process may
+    /// exit afterwards, so a failed request is retried immediately, for a limited time. A request
+    /// that fails within 100 ms is not retried, because it was probably rejected.
     async fn release_before_exit(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         loop {
-            // Reset the duration of the last request, so that `release` does not wait for the
-            // semaphore that limits concurrent requests. It waits only after a slow request. That
-            // wait could hang here, because tasks of the runtime that is shutting down may hold all
-            // the permits.
+            // After a slow request, `release` waits for a permit from the semaphore that limits
+            // concurrent requests. That wait could hang here, because tasks of the runtime that is
+            // shutting down may hold all the permits. To skip the wait, pretend that the last
+            // request took no time.
             self.took = Duration::ZERO;
             let outcome = self.release().await;
             let is_rejected = self.took < SLOW_FAILURE;
@@ -348,14 +350,15 @@ impl<T: Send + Sync> BackgroundRelease<T> {
     async fn release(&mut self) -> ReleaseOutcome {
         let start = Moment::now();
         let mut request_permit = None;
-        // If an attempt got no response and the last request for its entry was slow, the store may
-        // be overloaded. So before sending the release, wait until the client's limit on concurrent
-        // requests allows it.
+        // This release may be cleaning up after an attempt that got no response. If so, and if the
+        // previous request (that attempt or an earlier release) was slow, the store may be
+        // overloaded. In that case, first wait for a permit from the semaphore that limits
+        // concurrent requests.
         if self.may_appear_later && needs_permit(self.took, self.timeouts) {
-            // Limit the wait for the semaphore, so that background tasks do not pile up here during
-            // a long outage. A timeout counts as a failed release. After a failed release, this
-            // task exits if its attempt has been evicted from the bounded list of attempts that got
-            // no response (`AbandonedAttempts`).
+            // Limit the wait for a request permit, so that background tasks do not pile up here
+            // during a long outage. A timeout counts as a failed release, which lets this task
+            // check whether to give up. It gives up once its attempt has been evicted from
+            // `AbandonedAttempts`, the bounded list of attempts that got no response.
             let limit = self.timeouts.extended.saturating_mul(5);
             match timer::timeout(limit, boxed(self.store.request_permit(self.timeouts))).await {
                 Some(granted) => request_permit = granted,

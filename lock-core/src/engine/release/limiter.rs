@@ -19,22 +19,25 @@ use crate::runtime::timer;
 /// guards together would time out most releases before the store reached them.
 const MAX_IN_FLIGHT: usize = 512;
 
-/// How many times within its timeout a release that is in flight checks whether it seems to be
-/// stuck. A stuck release stops counting towards the concurrency limit.
+/// A release in flight is checked periodically to see whether it is stuck. The interval is the
+/// release's timeout divided by this number. A stuck release no longer counts towards the limit on
+/// concurrent releases.
 const CHECKS: u32 = 16;
 
 /// Limits how many background releases of one runtime are in flight concurrently.
 ///
-/// A release that seems to be stuck stops counting towards the limit. So an unresponsive part of
-/// the store, such as one cluster node, delays the releases for the other parts only briefly. A
-/// release seems stuck if a periodic check finds that the store has stopped responding to releases,
-/// or has already responded to a later one.
+/// Each release in flight checks periodically whether it is stuck. It counts as stuck if the store
+/// has stopped responding to releases, or has already responded to a release that started later.
+///
+/// A stuck release no longer counts towards the limit. So one unresponsive server, such as a
+/// cluster node, delays the releases on other servers only briefly.
 pub(crate) struct ReleaseLimiter {
     spawner: Arc<Spawner>,
     permits: Semaphore,
     /// The number of releases that were started.
     started: AtomicU64,
-    /// The highest sequence number of a release that got a response.
+    /// Releases are numbered in the order in which they start. This is the highest number among
+    /// those that got a response.
     last_answered: AtomicU64,
 }
 
@@ -42,7 +45,7 @@ pub(crate) struct ReleaseLimiter {
 pub(crate) struct ReleasePermit<'a> {
     limiter: &'a ReleaseLimiter,
     permit: Option<SemaphorePermit<'a>>,
-    /// Whether the release had to wait for its permit.
+    /// Whether the release had to wait because too many other releases were in flight.
     pub(crate) was_delayed: bool,
 }
 

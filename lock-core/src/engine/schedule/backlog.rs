@@ -11,8 +11,9 @@ use std::time::Duration;
 
 use crate::runtime::mutex::lock;
 
-/// The requests that are not sent yet, because an earlier backend call is still in flight. They are
-/// grouped by their rounded timeout, and wait only for the call of their own group.
+/// Requests, such as renewals, that wait to be sent because an earlier call to the backend is still
+/// in flight. Requests with similar timeouts form a group and are sent together. A group waits only
+/// for its own previous call, and not for the calls of other groups.
 pub(crate) struct Backlog<T>(Mutex<BTreeMap<Duration, Vec<T>>>);
 
 impl<T> Backlog<T> {
@@ -20,11 +21,13 @@ impl<T> Backlog<T> {
         Self(Mutex::new(BTreeMap::new()))
     }
 
-    /// Passes the requests in `items` to the task that is already sending requests with the rounded
-    /// timeout `class`. Returns whether there is such a task.
+    /// Requests are grouped by their rounded timeout, `class`, and at most one task sends the
+    /// requests of each group. If the group already has such a task, this method moves `items` to
+    /// that task's backlog and returns `true`.
     ///
-    /// If there is none, `items` is unchanged and the caller becomes that task. It must send
-    /// `items`, and all requests that other callers pass to it later.
+    /// If there is no such task, `items` is unchanged, and the caller becomes the sender for this
+    /// timeout. The caller must then send `items`, and all requests that other callers pass to it
+    /// later.
     pub(crate) fn join_or_open(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         if let Some(list) = lists.get_mut(&class) {
@@ -35,9 +38,11 @@ impl<T> Backlog<T> {
         false
     }
 
-    /// Appends the requests from the waiting list of `class` (a rounded timeout) to `items`, and
-    /// returns whether `items` has any requests to send. If it has none, the list is removed, and
-    /// the calling task is no longer responsible for it.
+    /// Moves the unsent requests with the rounded timeout `class` from the backlog to `items`.
+    /// Returns whether `items` now has any requests to send.
+    ///
+    /// If this returns `false`, the calling task is no longer the sender for that timeout. The next
+    /// task that has such a request becomes the sender.
     pub(crate) fn take_or_close(&self, class: Duration, items: &mut Vec<T>) -> bool {
         let mut lists = lock(&self.0);
         items.append(lists.entry(class).or_default());
@@ -47,8 +52,8 @@ impl<T> Backlog<T> {
         !items.is_empty()
     }
 
-    /// Removes one group of unsent requests from the backlog, and returns its requests. Requests
-    /// are grouped by their rounded timeout, and `class` is the timeout of the group.
+    /// Removes and returns all unsent requests whose rounded timeout is `class`. The calling task
+    /// is then no longer responsible for sending requests with that timeout.
     pub(crate) fn close(&self, class: Duration) -> Vec<T> {
         lock(&self.0).remove(&class).unwrap_or_default()
     }

@@ -37,8 +37,8 @@ pub(crate) const MAX_BATCH: usize = 200;
 /// dozens of locks.
 const MAX_SLACK: Duration = Duration::from_millis(35);
 
-/// Items that are not yet due are added to a batch only while it has fewer items than this. That
-/// limits how many requests the store receives at the same time.
+/// The timer task also handles items that are almost due, but only until its batch has this many
+/// items. This limits how many requests the store receives at the same time.
 const MAX_BURST: usize = 4 * MAX_BATCH;
 
 /// While items are being inserted into the timer queue, its task wakes up at least this often. The
@@ -51,9 +51,9 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// The type of the requests that wait in the [`Backlog`] while a backend call is in flight.
     type Queued: Send;
 
-    /// Returns the store client of this item. While the timer task handles the item, it registers
-    /// an in-flight operation with this client, so that a shutdown waits for the task to finish
-    /// that work.
+    /// Returns this item's store client. The timer task registers an in-flight operation with the
+    /// client while it handles the item. A shutdown therefore waits until the item has been
+    /// handled.
     fn store(&self) -> &Arc<StoreClient>;
 
     /// Handles the items that are due. Called by the timer task.
@@ -74,9 +74,8 @@ pub(crate) struct Schedule<T: Scheduled> {
     owners: OwnerSource,
     entries: Mutex<Entries<T>>,
     backlog: Backlog<T::Queued>,
-    /// Wakes the sleeping timer task when a new item is due before the task's planned wake-up time.
-    /// It also wakes the `StandBy` task, which replaces the timer task if a test pauses tokio's
-    /// clock.
+    /// Wakes the timer task early if a new item is due before the task's sleep would end. It also
+    /// wakes the fallback task that takes over the timers if a test pauses tokio's clock.
     earlier: watch::Sender<()>,
 }
 
@@ -118,8 +117,9 @@ pub(crate) struct ScheduleSlot {
 pub(crate) struct DueBatch<T> {
     pub(crate) items: BTreeMap<ScheduleSlot, Arc<T>>,
     pub(crate) now: Moment,
-    /// Makes a shutdown wait until this batch has been handled. The batch's items have left the
-    /// timer queue, so the shutdown cannot find them there. `None` if the batch is empty.
+    /// Makes a shutdown wait until the due leases in this batch have been handled. A shutdown finds
+    /// leases through the timer queue, and these have already been removed from it. `None` if the
+    /// batch is empty.
     pub(crate) call: Option<InFlightCall>,
 }
 
@@ -134,7 +134,8 @@ impl<T> DueBatch<T> {
 }
 
 impl ScheduleSlot {
-    /// Whether the item must not be handled before its due time.
+    /// Whether the timer queue must wait until this item is due before it handles the item. If
+    /// `false`, the item may be handled slightly early.
     pub(crate) fn is_exact(&self) -> bool {
         self.slack == 0
     }
@@ -242,8 +243,8 @@ impl<T: Scheduled> Schedule<T> {
         &self.owners
     }
 
-    /// Returns the requests that are due, but cannot be sent until an earlier backend call has
-    /// finished. A lease keeps its timer while its request waits there.
+    /// Returns the backlog: requests that are due, but must wait until an earlier backend call has
+    /// finished. A lease stays in the timer queue while its request is in the backlog.
     pub(crate) fn backlog(&self) -> &Backlog<T::Queued> {
         &self.backlog
     }
@@ -258,9 +259,9 @@ impl<T: Scheduled> Schedule<T> {
         self.entries().items.values().cloned().collect()
     }
 
-    /// Schedules `item` to be handled at `now + after`, or up to `slack` earlier. The item's `old`
-    /// timer is replaced atomically, so that a concurrent shutdown always finds the item in the
-    /// timer queue.
+    /// Schedules `item` to be handled at `now + after`, or up to `slack` earlier. If the item is
+    /// already scheduled, pass its current slot as `old`. The item is then moved atomically, so
+    /// that a concurrent shutdown always finds it in the timer queue.
     pub(crate) fn insert(
         self: &Arc<Self>,
         item: &Arc<T>,
@@ -297,10 +298,10 @@ impl<T: Scheduled> Schedule<T> {
         if entries.task.is_none() {
             self.start_task(entries);
         } else if entries.next_check.is_some_and(|check| slot.due < check) {
-            // After an insertion, the timer task sleeps for at most `IDLE_INTERVAL`, so apply the
-            // same limit to `next_check` now. The standby task sleeps until `next_check`, and must
-            // not sleep longer than the timer task, which it replaces if a test pauses tokio's
-            // clock.
+            // Schedule the next check at most `IDLE_INTERVAL` from now, because the timer task
+            // sleeps no longer than that after an insertion. The `StandBy` task, which takes over
+            // the timers if a test pauses tokio's clock, sleeps until this check. It must not sleep
+            // longer than the timer task.
             let soon = now.reading().after(IDLE_INTERVAL);
             entries.next_check = Some(slot.due.min(soon));
             drop(entries);
@@ -308,8 +309,11 @@ impl<T: Scheduled> Schedule<T> {
         }
     }
 
-    /// Removes the items that are due, and returns them with the time at which the timer task must
-    /// next wake up. If this returns no items and no time, the calling `task` must exit.
+    /// Removes and returns the items that are due. Also returns the time at which the timer task
+    /// must next wake up.
+    ///
+    /// `task` is the ID of the calling timer task. That task must exit if the result has neither
+    /// items nor a time.
     fn take_due(&self, task: NonZeroU32) -> (DueBatch<T>, Option<Reading>) {
         let moment = Moment::now();
         let now = moment.reading();
@@ -325,9 +329,10 @@ impl<T: Scheduled> Schedule<T> {
         } else if items.is_empty() && entries.next_check.is_none() {
             entries.task = None;
         }
-        // The due items have left the timer queue, so a shutdown can no longer find them there.
-        // Register their handling as an in-flight operation, which a shutdown waits for. Do so
-        // before unlocking the queue, so that a concurrent shutdown cannot miss them.
+        // A shutdown looks for leases in the timer queue, so it cannot find the ones that were just
+        // removed. Count an operation as in flight, so that a shutdown waits until they have been
+        // handled. Do this before unlocking the timer queue, or a concurrent shutdown could miss
+        // them.
         let first = items.values().next();
         let due = DueBatch {
             call: first.map(|item| item.store().owned_call()),

@@ -21,20 +21,20 @@ use crate::telemetry::catch_panic;
 /// [`Scheduled::runtime_may_end`] for each item in the timer queue.
 struct RuntimeWatcher<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
-    /// Resolves when the timer task has ended. The watcher then exits too, so that the library
-    /// leaves no task running in a process without locks.
+    /// Resolves when the task that runs the lease timers has ended. This task then exits too, so
+    /// that the library leaves no task running in a process that holds no locks.
     idle: oneshot::Receiver<()>,
-    /// The store whose in-flight calls a runtime shutdown must wait for. It is set to `None` when
-    /// the watcher exits normally, because the runtime is then not shutting down.
+    /// The store client whose in-flight calls must get time to finish if the runtime shuts down.
+    /// This task sets it to `None` before a normal exit, so that its destructor waits for no calls.
     store: Option<Arc<StoreClient>>,
 }
 
 /// Delays the shutdown of a runtime until no call to the store is in flight, for at most
 /// `END_LIMIT`.
 ///
-/// Only the leases in the timer queue are notified of the shutdown. A lease leaves that queue while
-/// the timer task handles it, so it can miss the notification. If such a lease is being released,
-/// the delay gives the release time to finish.
+/// The delay gives a release in progress time to finish. It is needed because a lease can miss the
+/// notification that the runtime is shutting down. Only the leases in the timer queue are notified,
+/// and a lease is not in that queue while the timer task handles it.
 struct AwaitCalls(Arc<StoreClient>);
 
 impl Job for AwaitCalls {
@@ -46,9 +46,9 @@ impl Job for AwaitCalls {
 }
 
 impl<T: Scheduled> Schedule<T> {
-    /// Makes sure that the items in the timer queue are notified when the application's runtime
-    /// shuts down. If the runtime has already shut down, this call notifies the items directly, so
-    /// the caller must not hold the mutex of any item.
+    /// Arranges for the leases in the timer queue to be notified when the application's runtime
+    /// shuts down. The caller must not hold the mutex of any of these leases, because this call
+    /// notifies them itself if the runtime has already shut down.
     pub(crate) fn watch_runtime_end(self: &Arc<Self>, store: &Arc<StoreClient>) {
         let mut entries = self.entries();
         let watcher = entries.task.as_ref().and_then(|task| task.watcher.as_ref());
@@ -82,9 +82,9 @@ impl<T: Scheduled> RuntimeWatcher<T> {
 
 impl<T: Scheduled> Drop for RuntimeWatcher<T> {
     fn drop(&mut self) {
-        // Mark this watcher task as ended (by closing `idle`) before reading the items in the timer
-        // queue. A thread that adds an item later then starts a new watcher, so that item is also
-        // notified of the runtime's shutdown.
+        // Close the `idle` channel before reading the timer queue. The closed channel tells other
+        // threads that this task no longer watches for the runtime's shutdown. A thread that adds a
+        // lease later then starts a new watcher, so that lease is notified of the shutdown too.
         self.idle.close();
         for item in self.schedule.items() {
             catch_panic(|| item.runtime_may_end());

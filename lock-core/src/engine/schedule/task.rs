@@ -19,8 +19,8 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::threads::{RENEWALS, ThreadUser};
 use crate::runtime::timer;
 
-/// The minimum sleep between two checks of whether a test has paused tokio's clock. The [`StandBy`]
-/// task makes these checks.
+/// A background task periodically checks whether a test has paused tokio's clock. This is the
+/// minimum time that the task sleeps between two checks.
 const MIN_STAND_BY: Duration = Duration::from_millis(10);
 
 impl<T: Scheduled> Schedule<T> {
@@ -41,8 +41,9 @@ impl<T: Scheduled> Schedule<T> {
         // application blocked that runtime before `StandBy` was first polled, renewals would not
         // start.
         let task = thread.runtime.spawn(boxed(task.run()));
-        // The `StandBy` task takes over the timers if a test pauses tokio's clock. Only a
-        // current-thread runtime can pause its clock, so other runtimes do not need that task.
+        // If a test pauses tokio's clock, the timers must move from the renewal thread to the
+        // application's runtime. Spawn a task that watches for such a pause. Only a current-thread
+        // runtime can pause its clock, so other runtimes do not need this task.
         if self.runtime().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let schedule = Arc::clone(self);
             self.runtime()
@@ -70,8 +71,8 @@ impl<T: Scheduled> Schedule<T> {
     }
 }
 
-/// The state of a timer task. Dropping this value, even before the task is first polled,
-/// unregisters the task, so that inserting the next item starts a new timer task.
+/// The state of the task that runs a timer queue. Dropping this value unregisters the task, even if
+/// the task was never polled. The next insertion into the timer queue then starts a new task.
 struct TaskGuard<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     number: NonZeroU32,
@@ -107,9 +108,10 @@ impl<T: Scheduled> Drop for TaskGuard<T> {
     }
 }
 
-/// A fallback task for tests that pause tokio's clock. Timers that run on the library's renewal
-/// thread only see real time. So this task waits on the application's runtime, and takes over those
-/// timers if that runtime's clock is paused.
+/// A task that keeps the library's timers working in tests that pause tokio's clock. The timers may
+/// run on the library's renewal thread, which does not see the paused clock. This task runs on the
+/// application's runtime. If it finds that the clock is paused, it moves the timers to that
+/// runtime.
 struct StandBy<T: Scheduled> {
     schedule: Arc<Schedule<T>>,
     task: JoinHandle<()>,
@@ -135,8 +137,9 @@ impl<T: Scheduled> StandBy<T> {
         }
     }
 
-    /// Returns a new timer task for the application's runtime, which replaces the timer task on the
-    /// renewal thread. Returns `None` if no timer task is registered on that thread anymore.
+    /// Moves the timers from the library's renewal thread to the application's runtime. Returns the
+    /// new timer task, which the caller must run. Returns `None` if the renewal thread no longer
+    /// has a timer task for this timer queue.
     fn take_over(&self) -> Option<TaskGuard<T>> {
         let mut entries = self.schedule.entries();
         entries.may_use_library_thread = false;

@@ -92,14 +92,16 @@ impl<C: AsRef<InFlight>> Call<C> {
     /// Counts a call that may create an entry. Returns `None` if a shutdown has begun.
     pub(crate) fn begin(counter: C) -> Option<Self> {
         let before = counter.as_ref().state.fetch_add(CALL, SeqCst);
-        // The call is already counted. If a shutdown has begun, dropping the new `Call` undoes that
-        // increment.
+        // The counter of calls in flight was incremented even if a shutdown has begun. So always
+        // create the `Call` guard: during a shutdown it is dropped here, which decrements the
+        // counter again.
         Some(Self(counter)).filter(|_| before & CLOSED == 0)
     }
 
-    /// Counts a call as in flight, and then runs `remove`, which takes a lease out of the timer
-    /// queue, where a shutdown looks for the leases to release. Because of this order, a concurrent
-    /// shutdown either finds the lease or waits for the call.
+    /// Counts a call as in flight, and then runs `remove`, which must take a lease out of the timer
+    /// queue. A shutdown releases the leases in that queue, and waits for the calls in flight.
+    /// Because the call is counted first, a concurrent shutdown either finds the lease or waits for
+    /// the call.
     ///
     /// Keep the returned `Call` alive until the entry is released, or until a lease for the entry
     /// is in a timer queue again. Otherwise a shutdown could finish without releasing the entry.
@@ -119,8 +121,7 @@ impl<C: AsRef<InFlight>> Call<C> {
         output
     }
 
-    /// Returns the value that was passed to this guard's constructor. That value gives access to
-    /// the counter of calls in flight.
+    /// Returns the `counter` that this `Call` was created with.
     pub(crate) fn get(&self) -> &C {
         &self.0
     }

@@ -19,9 +19,8 @@
 //! An operation that starts background work keeps its `Call` guard until that work has a `Call`
 //! guard of its own.
 //!
-//! Changing the time at which a lease is due needs no `Call` guard, if the lease stays in the same
-//! timer queue. The queue's mutex is held during the whole change, so a shutdown cannot miss the
-//! lease.
+//! Moving a lease to another time within the same timer queue needs no `Call` guard. The timer
+//! queue stays locked during the whole move, so a shutdown cannot miss the lease.
 //!
 //! The tests in `model.rs` check the functions in the table with loom. They fail if two steps of a
 //! function are swapped.

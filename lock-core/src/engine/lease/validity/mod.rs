@@ -71,8 +71,9 @@ pub(super) struct Sent {
     ttl: Duration,
     how: Renew,
     number: u32,
-    /// Which kinds of requests had an unknown outcome just before this request was sent. The lease
-    /// restores this state if the store definitely did not apply this request.
+    /// Whether earlier requests could still change or shorten the entry when this request was sent.
+    /// Sending marks the entry's expiry as uncertain. If the store definitely did not apply this
+    /// request, the lease goes back to this saved value.
     uncertainty_before: Uncertainty,
 }
 
@@ -150,9 +151,9 @@ impl Validity {
         match outcome {
             Outcome::Answered(Ownership::Held) => self.confirm(&sent, now, resends),
             Outcome::NotApplied(_) => self.uncertainty = sent.uncertainty_before,
-            // Neither outcome changes this state. If the store reports that the lock is lost, the
-            // lease ends anyway. An unknown outcome is already recorded: each request is marked as
-            // possibly applied before it is sent.
+            // There is nothing to record. If the store reports that the lock is lost, the lease
+            // ends anyway. If the outcome is unknown, the request stays marked as possibly applied:
+            // that mark was set before the request was sent.
             Outcome::Answered(_) | Outcome::Unknown(_) => {}
         }
     }
@@ -160,9 +161,9 @@ impl Validity {
     fn confirm(&mut self, sent: &Sent, now: Moment, resends: bool) {
         self.uncertainty.is_unknown = false;
         if sent.how == Renew::Exactly && !resends {
-            // This request to shorten the entry was sent only once and has been applied, so it
-            // cannot undo a later renewal. Renewals may extend the deadline again, unless an
-            // earlier request to shorten the entry may still arrive.
+            // The store has applied this request to shorten the entry. The request was sent only
+            // once, so no late copy can shorten the entry again. Renewals may therefore extend the
+            // deadline again, unless an earlier request to shorten the entry may still arrive.
             self.uncertainty.is_capped = sent.uncertainty_before.is_capped;
             self.latest_expiry = now.after(sent.ttl);
         }
@@ -183,9 +184,8 @@ impl Validity {
         self.deadline = self.deadline.earlier(deadline);
     }
 
-    /// Returns a copy of this state that is not marked as ended, so that renewals can extend the
-    /// copy's deadline. Use the copy to keep the entry after this lease has ended, as in a
-    /// hand-off.
+    /// Returns a copy whose deadline renewals can extend again, even if this lease has ended. Use
+    /// the copy when the entry outlives the lease, as in a hand-off.
     ///
     /// Give the copy to another guard only if [`is_settled`](Self::is_settled) was true when this
     /// lease ended. Otherwise an earlier request could still change the entry.
@@ -223,8 +223,8 @@ impl Validity {
         self.ttl().saturating_sub(self.age(now))
     }
 
-    /// The latest time at which the entry is expected to expire. It assumes that the store applied
-    /// every request whose response is missing, at the moment when the request was sent.
+    /// An estimate of the latest time at which the entry can expire. A renewal that got no response
+    /// counts as if the store had applied it as soon as it was sent.
     pub(super) const fn latest_expiry(&self) -> Deadline {
         self.latest_expiry
     }
@@ -235,8 +235,9 @@ impl Validity {
         self.uncertainty.is_capped
     }
 
-    /// Whether the outcome of the last request is known, and no request can still shorten the
-    /// entry. The entry may be passed to another guard only if both conditions hold.
+    /// Whether the entry's expiry is certain enough to pass the entry to another guard. This
+    /// requires that the outcome of the last request is known, and that no request in transit can
+    /// make the entry expire sooner.
     pub(super) const fn is_settled(&self) -> bool {
         !self.uncertainty.is_unknown && !self.uncertainty.is_capped
     }
