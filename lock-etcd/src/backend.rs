@@ -78,17 +78,17 @@ use crate::locks::{Store, longest};
 /// # `etcdctl lock` and the Go client
 ///
 /// - `etcdctl lock` and etcd's Go client wait for all fencelock holders, readers included. For
-///   fencelock, the lock is busy while one of those clients holds it or waits for it.
-/// - Those clients overtake the waiters of fencelock. At high latency, a single such client that
-///   locks in a loop can starve those waiters.
-/// - A forced release removes the holder, and leaves the waiters of those clients in their queue.
-/// - Unlike fencelock, those clients do not attach their locks to a new etcd lease after etcd has
-///   elected a new leader. So a former leader that resumes after a freeze can revoke their locks.
-/// - etcd's locks cover all keys below their path. So with `etcd://host/locks/`, the lock `a` is
-///   busy while a lock in the folder `/locks/a/` is held: by `etcdctl lock /locks/a/b`, or by a
-///   fencelock client with `etcd://host/locks/a/`. The lock `a` is also busy while a scheduled job
-///   keeps an entry with the state of its runs in that folder. A forced release of `a` removes
-///   neither the nested lock nor the job's entry.
+///   fencelock, the lock is busy while either of these native clients holds it or waits for it.
+/// - Native clients overtake fencelock's waiters. At high latency, a single native client that
+///   locks in a loop can starve fencelock's waiters.
+/// - A forced release removes the holder. Native clients that are waiting stay in their queue.
+/// - Unlike fencelock, native clients do not attach their locks to a new etcd lease after a leader
+///   election. So a former etcd leader that resumes after a freeze can revoke their locks.
+/// - An etcd lock covers all keys below its path. So with `etcd://host/locks/`, the lock `a` is
+///   busy while any lock in the folder `/locks/a/` is held. Such a nested lock can come from
+///   `etcdctl lock /locks/a/b`, or from a fencelock client with `etcd://host/locks/a/`. The lock
+///   `a` is also busy while a scheduled job stores the state of its runs in that folder. A forced
+///   release of `a` removes neither the nested lock nor the job's state.
 #[derive(Clone)]
 pub struct EtcdBackend {
     pub(crate) store: Arc<Store>,
@@ -106,7 +106,7 @@ impl EtcdBackend {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only abandons the connection.
+    /// Dropping the future stops connecting, and has no other effect.
     ///
     /// ```
     /// # use lock_etcd::{EtcdBackend, lock_core::Locks};

@@ -99,7 +99,7 @@ impl EtcdBackendBuilder {
         })
     }
 
-    /// Like [`connect`](Self::connect), but connects at the first call.
+    /// Like [`connect`](Self::connect), but does not connect until the backend is first used.
     ///
     /// # Errors
     ///

@@ -98,8 +98,8 @@ impl FileBackend {
         }
     }
 
-    /// Makes this client's waiters poll instead of being woken. They do not join the queue, so
-    /// queued waiters go first.
+    /// Makes this client's waiters poll instead of being woken. Polling waiters do not join the
+    /// store's queue, so other clients' waiters in that queue get the lock first.
     #[must_use]
     pub const fn without_wakeups(mut self) -> Self {
         self.has_wakeups = false;

@@ -103,9 +103,11 @@ impl FredBackend {
     /// - the server rejects its login, or
     /// - the server rejects the commands that compare the two connections.
     ///
-    /// To avoid this, put the database and the credentials into the client's `Config`.
+    /// To let the backend use its own connections, put the database and the credentials into the
+    /// `Config` of the application's client.
     ///
-    /// When the backend uses the connection of the application's client:
+    /// The following rules apply while the backend sends its requests over the connection of the
+    /// application's client:
     ///
     /// - The client never resends a lock request, regardless of its retry settings.
     /// - While the client is disconnected, requests go to another client of the same pool. They
@@ -120,10 +122,11 @@ impl FredBackend {
     /// reconnects, it selects the database in the client's settings, which undoes any `SELECT` by
     /// the application, so later lock requests go to that database.
     ///
-    /// **Warning:** If the backend uses the connection of the application's client, a request times
-    /// out after 1.9 s. Locks are lost if the server is slower, or if you block the client with
-    /// `BLPOP`, `XREAD BLOCK` or `WAIT`. A client that subscribes over RESP2 can send nothing else,
-    /// so requests fail permanently.
+    /// **Warning:** If the backend falls back to the connection of the application's client, each
+    /// request times out after 1.9 s. Locks are lost if the server takes longer to respond, or if
+    /// you block that client with `BLPOP`, `XREAD BLOCK` or `WAIT`. If you subscribe to a channel
+    /// with that client over RESP2, it can send no other commands, so lock requests fail
+    /// permanently.
     ///
     /// # Errors
     ///

@@ -46,15 +46,16 @@ use crate::turns::Turns;
 ///
 /// - `once_per`;
 /// - listing the candidates of an election;
-/// - starvation protection, with which an overtaken waiter asks to get the lock next.
+/// - starvation protection, which lets a waiter ask other processes to let it acquire the lock
+///   next.
 ///
 /// The client reads the server's clock by creating a Lease as a dry run. So if its Role lacks the
 /// verb `create`, it cannot read that clock, and logs one warning. This has three effects:
 ///
-/// - To get the lock of a dead holder, a caller must wait for longer than the ttl.
-/// - A new process does not see that an entry has expired, such as a lock that was kept with
-///   `keep_for`, or an entry with the state of a scheduled job.
-/// - Fencing tokens can repeat after a restore from a backup.
+/// - A caller must wait for longer than the ttl to get the lock of a dead holder.
+/// - A newly started process cannot tell that an existing entry has already expired. This affects
+///   locks that were kept with `keep_for`, and the entries that store the state of scheduled jobs.
+/// - Fencing tokens can repeat after the cluster is restored from a backup.
 ///
 /// # Load on the API server
 ///
@@ -76,14 +77,14 @@ use crate::turns::Turns;
 /// # Failures
 ///
 /// - An expired lock can stay busy for a process that was not already waiting for it. This happens
-///   after a holder has died, or after a `keep_for` has ended. The extra delay is at most the
-///   tolerated clock skew (see `with_margin`) plus 2 s. It is longer if the holder's wall clock was
-///   ahead, but it never exceeds one ttl.
+///   after a holder has died, or after a `keep_for` has ended. Normally, the extra delay is at most
+///   the tolerated clock skew (see `with_margin`) plus 2 s. If the holder's wall clock was ahead,
+///   the delay can be longer, up to one ttl.
 /// - If you apply a manifest with a `spec` to a Lease, other libraries see a wrong holder. If the
 ///   `spec` has a `renewTime`, this library sees a wrong holder too.
-/// - A Kubernetes client that the application passes to `new` may retry a request internally. So
-///   each write that it reports as failed has an unknown outcome. Even if the server rejected the
-///   write, an earlier try may have been applied.
+/// - If the application passes its own Kubernetes client to `new`, every failed write has an
+///   unknown outcome, because that client may retry requests internally. Even if the server
+///   rejected the last try, it may have applied an earlier one.
 #[derive(Debug)]
 pub struct KubernetesBackend(pub(crate) RecordBackend<Leases>);
 
@@ -101,11 +102,12 @@ impl KubernetesBackend {
     /// **Warning:** with a provided client, the loss of a lock can go unreported. A backend that
     /// was created from a URL does not have this problem.
     ///
-    /// A provided client may retry requests internally. So a rejected release means either that the
-    /// lock was lost, or that an earlier try of the release succeeded. The Kubernetes `Lease`
-    /// object keeps the IDs of its last four writes, which normally tell these cases apart. After
-    /// four writes by other clients, the backend can no longer tell. The `run` method of a lock
-    /// then logs a warning instead of returning the error `Lost`.
+    /// A provided client may retry requests internally. So when the server rejects a release,
+    /// either the lock was lost, or an earlier try of the same release succeeded. To find out
+    /// which, the backend looks for its release among the last four writes, whose IDs the
+    /// Kubernetes `Lease` object keeps. This no longer works once other clients have written the
+    /// object four times. If the lock was lost, its `run` method then only logs a warning, and does
+    /// not return the error `Lost`.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;
@@ -170,10 +172,13 @@ impl KubernetesBackend {
     /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
     /// **Warning:** Do not use `without_stamps` for scheduled jobs. Without the server's
-    /// timestamps, a new process cannot tell how old an entry is. So if a lock was kept with
-    /// `keep_for`, the process must wait for that whole duration, even if it has already passed.
-    /// The process also mistakes the expired entries of a job's earlier runs for current ones, so
-    /// `once_per` fails with `LockError::Invalid` after six of the job's periods.
+    /// timestamps, a new process cannot tell how old an entry is. This has two effects:
+    ///
+    /// - If a lock was kept with `keep_for`, a new process waits for the full duration again, even
+    ///   if the entry has already expired.
+    /// - `once_per` fails with `LockError::Invalid` after the job has run in six periods. A job has
+    ///   room for six entries that record its runs, and a new process does not see that the old
+    ///   ones have expired.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

@@ -48,11 +48,13 @@ use crate::url::Url;
 ///
 /// # Failures
 ///
-/// - If a request gets no response, is denied or fails with an unknown error, the backend replaces
-///   its driver client, and calls the callback of `with_credentials` again.
-/// - If the primary cannot reach a majority of the members, attempts time out, and held locks are
-///   lost at their deadlines. `fencelock check` names the cause.
-/// - If the server of a URL with `directConnection=true` becomes a secondary, calls fail.
+/// - If a request gets no response, is denied or fails with an unknown error, the backend creates a
+///   new MongoDB client. If you passed a callback to `with_credentials`, the backend calls it
+///   again.
+/// - If the primary cannot reach a majority of the replica set, attempts time out, and held locks
+///   are lost at their deadlines. The command `fencelock check` reports the cause.
+/// - With `directConnection=true` in the URL, lock operations fail if that server becomes a
+///   secondary.
 #[derive(Debug)]
 pub struct MongodbBackend(RecordBackend<Store>);
 
@@ -113,8 +115,11 @@ impl MongodbBackend {
     ///
     /// # Errors
     ///
-    /// If the collection is unsafe for locks, or has documents that are not locks, which the TTL
-    /// index could delete. Also if the server rejects the request or does not respond.
+    /// Fails in these cases:
+    ///
+    /// - The collection is unsafe for locks.
+    /// - The collection contains documents that are not locks. The TTL index could delete them.
+    /// - The server rejects the request or does not respond.
     ///
     /// # Cancel safety
     ///

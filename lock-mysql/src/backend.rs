@@ -36,8 +36,8 @@ use crate::url::{Mode, Url};
 /// 128 writes that are pending at the same time, such as renewals, are batched into one statement.
 /// The timeout of a login is 15 s at first, and grows each time a login times out.
 ///
-/// If the server rejects a login because it has too many connections, the rejected process closes
-/// the connections of its own waiters. The waiters of other processes keep their connections.
+/// If the server has too many connections and rejects a login of this process, the process closes
+/// the connections that its waiters use. The waiters of other processes keep their connections.
 ///
 /// The client disconnects from a server that is `read_only`, even if its account could still write
 /// there, and from a server that returns an unknown error code. Each write statement checks the
@@ -54,16 +54,17 @@ use crate::url::{Mode, Url};
 /// grant, but cannot cause a second holder. The first waiter learns of a release immediately, or at
 /// the latest within 250 ms.
 ///
-/// - A holder may keep the connection on which it waited in `GET_LOCK`, and use it to signal its
-///   release to the next waiter. Holders keep at most two of the backend's ten connections for
-///   waiters.
+/// - A backend has up to ten connections for waiting in `GET_LOCK`. A waiter that gets the lock may
+///   keep its connection, to notify the next waiter when it releases the lock. At most two
+///   connections are kept in this way.
 /// - A waiter needs an open connection to join the server's `GET_LOCK` queue. While it connects,
 ///   later waiters can overtake it.
 /// - If the server rejects `GET_LOCK`, as some versions of Galera do, waiters poll instead.
 /// - If MariaDB's `max_statement_time` interrupts `GET_LOCK`, the waiter goes to the end of the
 ///   server's queue.
-/// - A waiter that is killed or frozen delays the others by at most 5 s. Once a lock has been free
-///   for 10 s, any attempt can acquire it, even if other waiters are queued.
+/// - A waiter that is killed or frozen delays the others by at most 5 s.
+/// - Once a lock has been free for 10 s, any attempt can acquire it, even if other waiters are
+///   queued.
 #[derive(Debug, Clone)]
 pub struct MysqlBackend(pub(crate) OrderedRecords);
 
@@ -144,8 +145,9 @@ impl MysqlBackend {
         })
     }
 
-    /// Makes waiters poll, so that they need no connections of their own. They then ignore the
-    /// [FIFO order](crate::guide#waiting) of other clients.
+    /// Makes waiters poll, so that they need no connections of their own. A waiter that polls does
+    /// not join the server's [FIFO queue](crate::guide#waiting), so it can overtake the waiters of
+    /// other clients.
     #[must_use]
     pub const fn without_wakeups(mut self) -> Self {
         self.0.has_wakeups = false;
@@ -205,8 +207,8 @@ impl MysqlBackendBuilder {
         self
     }
 
-    /// Sets the maximum clock skew between the old and the new primary in a failover. Default: 2 s.
-    /// The lock of a dead holder stays busy for up to this time after its ttl.
+    /// Sets how much the clocks of the old and the new primary may differ in a failover. Default: 2
+    /// s. If a holder dies, its lock stays busy for up to its ttl plus this margin.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to the attempt
     /// that triggers the read.
@@ -223,7 +225,7 @@ impl MysqlBackendBuilder {
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future only abandons the connection.
+    /// Dropping the future stops waiting for the connection. No lock is affected.
     pub async fn connect(self) -> Result<MysqlBackend, BackendError> {
         self.connect_boxed().await
     }

@@ -17,11 +17,14 @@ impl MysqlBackend {
     /// is a read lock, no writer gets the lock until then. The transaction must run on the server
     /// that stores the locks.
     ///
-    /// Run the SQL that checks the lock **just before `COMMIT`**. The check takes a row lock on the
-    /// lock's entry, so renewals fail until the transaction ends, and the holder could lose the
-    /// lock during a long transaction. A release between the check and the end of the transaction
-    /// returns an error after 1 s, and finishes in the background after the transaction. A
-    /// semaphore cannot be checked: `CheckStatement::verdict` returns [`LockError::Unsupported`]
+    /// Run the SQL that checks the lock **just before `COMMIT`**. The check locks the entry's row
+    /// until the transaction ends. Renewals fail during that time, so the holder could lose the
+    /// lock in a long transaction.
+    ///
+    /// If you release the lock while its row is locked, the call returns an error after 1 s. The
+    /// release continues in the background, and completes after the transaction has ended.
+    ///
+    /// A semaphore cannot be checked: `CheckStatement::verdict` returns [`LockError::Unsupported`]
     /// for it.
     ///
     /// If MariaDB's `innodb_snapshot_isolation` is on, use the isolation level `READ COMMITTED` for

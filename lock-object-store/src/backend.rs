@@ -48,10 +48,10 @@ use crate::store::Objects;
 ///
 /// If the object of a held lock is deleted, its holder notices the loss at its next renewal.
 ///
-/// MinIO accepts a write that is conditional on a version even if the object does not exist. So on
-/// MinIO the client checks that the object exists before each such write, and `fencelock check`
-/// reports this flaw of the server. If the object is deleted between that check and the write, a
-/// renewal recreates the deleted lock.
+/// MinIO has a flaw, which `fencelock check` reports: a write that requires a specific version of
+/// an object succeeds even if the object does not exist. So on MinIO, the client checks that the
+/// object exists before each such write. A race remains: if the object is deleted between the check
+/// and the write, a renewal recreates the deleted lock.
 ///
 /// # Requests
 ///
@@ -77,15 +77,18 @@ impl ObjectStoreBackend {
     /// provides. It first checks that the server honours write preconditions, with five writes to
     /// test objects that belong to no lock. The backend never reconnects or reconfigures the store.
     ///
-    /// **Warning:** with a provided `ObjectStore`, the loss of a lock can go unreported. The
-    /// `ObjectStore` may retry requests internally, so a rejected release has two possible causes:
-    /// the lock was already lost, or an earlier try of the release succeeded. The IDs of the last
-    /// four writes, kept in the lock's object, normally show which happened. If other clients
-    /// have written the object four times since, the backend cannot tell, so `run` only logs a
-    /// warning and does not return `Lost`.
+    /// **Warning:** with an `ObjectStore` that the application provides, the loss of a lock can go
+    /// unreported.
     ///
-    /// A backend that was created from a URL knows whether a release was retried. It can miss the
-    /// loss of a lock in this way only if the release really was sent more than once.
+    /// Such a store may retry requests internally. So if the server rejects a release, either the
+    /// lock was already lost, or an earlier try of the same release succeeded. The backend can
+    /// normally tell which, because the lock's object records the IDs of its last four writes.
+    /// After four more writes by other clients, it can no longer tell. `Lock::run` then logs a
+    /// warning instead of returning `Lost`.
+    ///
+    /// A backend that was created from a URL knows whether it retried a release. It can therefore
+    /// mistake a lost lock for a successful release only if it really sent the release more than
+    /// once.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;
@@ -139,9 +142,9 @@ impl ObjectStoreBackend {
     /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
     /// two holders.
     ///
-    /// An expired lock stays busy for up to the margin plus 2 s, because the store's timestamps
-    /// have a resolution of one second. Once a minute, an attempt also reads the store's clock,
-    /// which normally costs at most two extra round trips.
+    /// An expired lock stays busy for up to the margin plus another 2 s. The extra 2 s allow for
+    /// the store's timestamps, which count only whole seconds. Once a minute, an attempt also reads
+    /// the store's clock, which normally costs at most two extra round trips.
     #[must_use]
     pub fn with_margin(self, margin: Duration) -> Self {
         Self(self.0.with_margin(margin))

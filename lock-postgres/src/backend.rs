@@ -47,14 +47,16 @@ use crate::{table, url};
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
 /// one that accepts writes.
 ///
-/// The session of a replaced connection can stay stuck on the server, where it waits for a
-/// synchronous standby or for a lock on the table. To limit their number, a request that needs a
-/// new connection fails with a transient error while four sessions are stuck. Allow for up to 15
-/// sessions per backend on the server, counting both working and stuck sessions.
+/// After the backend replaces a connection, the old session can remain stuck on the server, waiting
+/// for a synchronous standby or for a lock on the table. The backend keeps such sessions from
+/// piling up: while four or more are stuck, a request that needs a new connection fails with a
+/// transient error. The connection that is reserved for renewals has a higher limit. Configure the
+/// server for up to 15 sessions per backend, including stuck ones.
 ///
 /// Concurrent requests are batched into one commit, so slow commits do not limit how many locks the
-/// backend can keep renewed. `extend` and `renew_for` are batched with the renewals, and take up to
-/// four round trips. The default timeouts work at a round-trip time of 400 ms.
+/// backend can keep renewed. Calls of `extend` and `renew_for` join the same batches as renewals,
+/// and take up to four round trips. The default timeouts are long enough for a network round-trip
+/// time of 400 ms.
 ///
 /// # Which failures are retried
 ///
@@ -84,14 +86,20 @@ use crate::{table, url};
 /// or your own client, or if its user may not call PostgreSQL's advisory lock functions.
 ///
 /// Clients that only observe a lock, such as `fencelock watch`, are not notified of every release
-/// of a contended lock. They get at most four notifications per second while the lock has more than
-/// four waiters. The same limit applies while an attempt is waiting in the server for the lock's
-/// release.
+/// of a contended lock. They get at most four notifications per second in these cases:
 ///
-/// The server cancels a statement of the backend that has been blocked for 50 ms, and logs an error
-/// each time. This happens if another transaction has locked the row that the statement needs. It
-/// also happens if an attempt waits in the server for a release, and the holder's process is
-/// frozen. The waiter does not lose its place in the store's queue.
+/// - The lock has more than four waiters.
+/// - The next waiter has parked its attempt: its SQL statement blocks in the server until the lock
+///   is released.
+///
+/// PostgreSQL cancels any statement of the backend that has been blocked for 50 ms, and logs an
+/// error each time. A statement can be blocked that long in two cases:
+///
+/// - Another transaction has locked the row that the statement needs.
+/// - The statement is an attempt that blocks until the holder releases the lock, and the holder's
+///   process is frozen.
+///
+/// A waiter whose attempt is cancelled keeps its place in the store's queue.
 #[derive(Clone)]
 pub struct PostgresBackend {
     pub(crate) store: Arc<Store>,
@@ -320,9 +328,10 @@ impl PostgresBackend {
     }
 
     /// Receives wake-ups over a separate connection to `url`, which must point directly to the
-    /// server. Use this with the application's client or pool, or when the backend connects to a
-    /// pooler, which does not forward notifications. The callback of `with_credentials` is also
-    /// used for this connection.
+    /// server. Use this if you created the backend from your application's client or pool. Use it
+    /// also if the backend connects through a pooler, because a pooler does not forward
+    /// notifications. The separate connection also uses the callback that was set with
+    /// `with_credentials`.
     ///
     /// The backend logs a warning if the server rejects the connection, or if `url` points to a
     /// pooler or to another database.

@@ -29,8 +29,8 @@ use crate::url;
 /// | settings of pools and caches, such as `pgbouncer` and `statement-cache-capacity` | none |
 /// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
 ///
-/// A login may take 15 s per host, and this limit grows after a timeout. `connect_timeout` sets a
-/// fixed limit.
+/// By default, a login times out after 15 s per host. After such a timeout, later logins get more
+/// time. Set `connect_timeout` to use a fixed limit instead.
 ///
 /// # Variables
 ///
@@ -38,13 +38,14 @@ use crate::url;
 /// supply the settings that the URL omits.
 ///
 /// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE` and `PGOPTIONS` apply only to a URL without a host.
-/// The reason is that version 0.1.0 of this crate ignores these variables, and processes of all
-/// versions must use the same table.
+/// Version 0.1.0 of this crate ignores these variables. If newer versions applied them to a URL
+/// with a host, old and new processes could use different lock tables, and would not exclude each
+/// other.
 ///
-/// If the URL has a host, the backend always ignores `PGHOST`. It also ignores the other four
-/// variables, but warns if one would select another server, user, database or schema. The warning
-/// says what to add to the URL. If the URL uses syntax that version 0.1.0 of this crate does not
-/// accept, the backend returns an error instead of that warning.
+/// If the URL has a host, the backend ignores `PGHOST` silently. It also ignores `PGPORT`,
+/// `PGUSER`, `PGDATABASE` and `PGOPTIONS`, but warns if one of them would select another server,
+/// user, database or schema. The warning says what to add to the URL. It becomes an error if the
+/// URL uses syntax that version 0.1.0 of this crate does not accept.
 ///
 /// Warnings go to standard error, unless the feature `tracing` is enabled and the program has
 /// installed a subscriber.

@@ -45,8 +45,8 @@ impl LockCheck {
     /// TCP, this also limits how long the server waits for the client to read a response. Default:
     /// the ttl of the lock. If the session already has a shorter limit, that limit is kept.
     ///
-    /// If a client stops reading in the middle of a response, the idle limit ends its session only
-    /// on a server that supports `tcp_user_timeout`.
+    /// The limit on waiting for the client to read a response applies only if the server supports
+    /// `tcp_user_timeout`.
     ///
     /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock
     /// indefinitely.

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 
 use crate::kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE};
 
-/// Runs each request in a task that continues if its caller is cancelled, at most
-/// [`REQUESTS_AT_ONCE`] at a time. Dropping this value cancels the tasks.
+/// Runs each request in its own task, so that the request continues if its caller is cancelled. At
+/// most [`REQUESTS_AT_ONCE`] requests run at a time. Dropping this value cancels the tasks.
 ///
 /// Create a struct that contains both this value and the store's client, and use that struct as the
 /// connection type of the pool that you pass to [`send_over`](crate::send_over). When the client is

@@ -59,9 +59,10 @@ pub trait ChangeFeed: Debug + Send + Sync + 'static {
 /// If the feed can [filter](ChangeFeed::FILTERS) by key, the task also reopens its stream in two
 /// cases:
 ///
-/// - At most once per [`REQUEST_LIMIT`], it limits the stream to the keys that are in use.
-/// - When a waiter subscribes to a key that the filter excludes, it removes the filter. Further
-///   subscriptions then need no new stream.
+/// - The task narrows the filter to the keys that are in use. It does so at most once per
+///   [`REQUEST_LIMIT`].
+/// - A waiter subscribes to a key that the filter excludes. The new stream has no filter, so it
+///   also covers the keys of later subscriptions.
 ///
 /// So filtering opens at most two streams per `REQUEST_LIMIT`, however many waiters come and go.
 #[derive(Debug)]

@@ -156,12 +156,13 @@ impl<V> WriteOutcome<V> {
     }
 }
 
-/// A reading of the store's clock. The true time is at most `resolution` later.
+/// A timestamp from the store's clock. It is rounded down, so the exact time lies between
+/// `since_epoch` and `since_epoch + resolution`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     /// The time since 1970, rounded down.
     pub since_epoch: Duration,
-    /// The unit in which the store counts, such as a second.
+    /// The length of one tick of the store's clock, such as one second.
     pub resolution: Duration,
 }
 
@@ -221,7 +222,8 @@ impl<V> Debug for Stored<V> {
 /// the holder that the other library wrote is the only holder.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ForeignWrite {
-    /// The name of the holder, which others see as its label. `None` after a release.
+    /// The holder's name, as the other lock library wrote it. This library reports the name as the
+    /// holder's label. `None` if the other library has released the lock.
     pub holder: Option<String>,
     /// How long the holder has the lock, counted from this write.
     pub ttl: Duration,
@@ -242,7 +244,8 @@ pub struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// Creates a record to write, with the JSON `text` and the holder whose entry expires last.
+    /// Creates a record to write. `text` is its content as JSON. `holder` is the holder whose entry
+    /// expires last, which a store may save to show who has the lock.
     #[must_use]
     pub const fn new(text: &'a str, holder: Option<&'a Holder>) -> Self {
         Self { text, holder }

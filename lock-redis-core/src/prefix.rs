@@ -25,8 +25,8 @@ pub const POTTERY: &str = "redlock:";
 
 /// The key prefix of python-redis-lock (Python).
 ///
-/// The waiters of python-redis-lock sleep until a release by that library pushes to a Redis list,
-/// or until they time out. A release by fencelock does not push to that list.
+/// A release by fencelock does not wake the waiters of python-redis-lock. They block on a Redis
+/// list until they time out, or until a release by python-redis-lock pushes to that list.
 ///
 /// **Warning:** Give the waiters of python-redis-lock a timeout. Without one they may sleep
 /// forever.

@@ -138,8 +138,9 @@ fn without_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(text)
 }
 
-/// Installs the preferred crypto provider as the default of rustls, unless the program has
-/// installed one. This is for client libraries that accept no TLS settings and use that default.
+/// Installs a default crypto provider for rustls, unless the program has already installed one. It
+/// prefers `ring` to `aws-lc-rs`. Call this before using a client library that accepts no TLS
+/// settings and relies on the default provider.
 ///
 /// Without this call, rustls installs a default provider itself only if exactly one of its features
 /// `ring` and `aws-lc-rs` is enabled, and panics if both are. Any dependency of the program can

@@ -33,7 +33,8 @@ mod v0_9 {
     mod version;
 }
 
-/// `PgPool` of sqlx 0.8 or 0.9, with the feature for that version. Only this crate implements it.
+/// A `PgPool` of sqlx 0.8 or 0.9. This trait is implemented for a version's pool if the Cargo
+/// feature for that version is enabled. Do not implement it outside this crate.
 #[diagnostic::on_unimplemented(
     message = "`{Self}` is not a pool of a version of sqlx that this build supports",
     note = "enable the feature for your version: `postgres-sqlx-0_8` or `postgres-sqlx-0_9`"

@@ -157,10 +157,11 @@ impl<S: RecordStore> RecordBackend<S> {
         check::run_extended(&self.store, prefix, self.margin).await
     }
 
-    /// Runs all checks of the contract: [`check_extended`](Self::check_extended), and also checks
-    /// that the store keeps a record after its lock has expired, and that the store's timestamps do
-    /// not lag behind its clock. It takes 3 s longer than `check_extended`, and a later version may
-    /// add checks. `backend_tests!` of `lock-testkit` calls it.
+    /// Runs all checks of the store's contract. In addition to
+    /// [`check_extended`](Self::check_extended), it verifies that the store keeps a record after
+    /// its lock has expired, and that the store's timestamps do not lag behind its clock. These two
+    /// checks take 3 s, and a later version may add more. The `backend_tests!` macro of
+    /// `lock-testkit` calls this method.
     ///
     /// # Errors
     ///
@@ -176,9 +177,9 @@ impl<S: RecordStore> RecordBackend<S> {
         check::over_time::run(&self.store, prefix, self.margin).await
     }
 
-    /// Returns the error of [`check_contract`](Self::check_contract) and its usual cause. The
-    /// result is text because the caller, the macro `backend_tests!`, is in a crate that does not
-    /// know this crate's types.
+    /// Runs [`check_contract`](Self::check_contract). If the check fails, returns a message with
+    /// the error and a hint about what usually causes it. The result is text because the caller,
+    /// the macro `backend_tests!`, is in a crate that does not know this crate's types.
     #[doc(hidden)]
     pub async fn __contract_violation(&self) -> Option<String> {
         let error = self.check_contract("").await.err()?;

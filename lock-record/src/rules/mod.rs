@@ -48,14 +48,15 @@ const RECHECK: Duration = Duration::from_secs(1);
 pub struct Now {
     /// The timestamp to store with a grant, as a duration since 1970.
     pub wall: Duration,
-    /// A time since 1970 that serves as the lower bound of new fencing tokens. A new token is never
-    /// less than the number of microseconds in this value. So tokens keep growing even if the store
-    /// loses the state of the lock.
+    /// The lower bound for new fencing tokens, as a duration since 1970. A new token is never less
+    /// than this duration in microseconds. So tokens keep growing even if the store loses the state
+    /// of the lock.
     pub token_floor: Duration,
 }
 
 impl Now {
-    /// Uses `wall` both as the time of a grant and as the lower bound of new fencing tokens.
+    /// Creates a `Now` from one wall-clock time, given as a duration since 1970. That time is the
+    /// timestamp of new grants, and also sets the lower bound of new fencing tokens.
     #[must_use]
     pub const fn at(wall: Duration) -> Self {
         Self {
@@ -107,8 +108,9 @@ impl<N: Default> LockState<N> {
     /// Decides whether to grant an attempt, and updates the lock's state accordingly. The attempt
     /// may be a hand-over, which replaces the entry of the previous holder.
     ///
-    /// If the store has a queue of waiters, `new_place` must return a position in that queue (a
-    /// `Place`) that sorts after all positions that it returned before.
+    /// `new_place` creates a place for a new waiter at the end of the store's queue. If the store
+    /// has such a queue, each `Place` that the closure returns must sort after all those created
+    /// before it.
     ///
     /// A waiter needs two attempts to join the store's queue. The first attempt that finds the lock
     /// busy only assigns it a place, so that it can subscribe to the wake-ups for that place. The
@@ -153,9 +155,9 @@ impl<N: Default> LockState<N> {
 
     /// Renews the entry of the request's owner.
     ///
-    /// The state is reported as changed even if the entry already lasts long enough, so that the
-    /// store writes a new version of the record. If the version stayed the same, a delayed earlier
-    /// write that shortens the entry could still be applied, and undo this renewal.
+    /// A renewal counts as a change even if the entry already lasts long enough. This makes the
+    /// store write a new version of the record, so that delayed writes based on the old version
+    /// fail. Such a write could otherwise shorten the entry and undo the renewal.
     pub fn renew(&mut self, request: &RenewRequest<'_>) -> Step<Ownership> {
         let mut entries = self.entries.iter_mut();
         let Some(entry) = entries.find(|entry| entry.owner == *request.owner) else {

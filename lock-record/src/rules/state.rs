@@ -13,11 +13,13 @@ use lock_core::fencing::FencingRange;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LockState<N> {
-    /// The range of fencing tokens that was reserved last. It is kept after a release.
+    /// The most recently issued range of fencing tokens. It is kept after a release, so that the
+    /// next grant gets greater tokens.
     pub tokens: Option<FencingRange>,
     /// One entry for each holder.
     pub entries: Vec<Entry<N>>,
-    /// The store's queue of waiters, sorted by comparing their `place` values as strings.
+    /// The waiters in the store's queue, in order. Each waiter's position is a string
+    /// (`Waiter::place`), and the list is sorted lexicographically by these strings.
     pub waiters: Vec<Waiter>,
     /// See [`RecordStore::is_reserved`](crate::RecordStore::is_reserved).
     pub(crate) is_reserved: bool,
@@ -33,7 +35,7 @@ pub struct Entry<N> {
     pub at_most: u32,
     /// The time until the entry expires.
     pub remaining: Remaining,
-    /// The time of the grant, since 1970. For information only.
+    /// When the lock was granted, as the time since the Unix epoch. It is for information only.
     pub granted: Duration,
     /// Whether the current operation has granted or renewed this entry. If so, `remaining` is a new
     /// ttl, and the store must count it from the moment at which it writes the entry.
@@ -42,7 +44,8 @@ pub struct Entry<N> {
     pub notes: N,
 }
 
-/// Bounds of the time until an entry expires. The entry has expired if `most` is zero.
+/// A lower and an upper bound on the time until an entry expires. The entry has expired if the
+/// upper bound, `most`, is zero.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Remaining {
     /// A lower bound on the time until the entry expires.
@@ -57,7 +60,8 @@ pub struct Remaining {
 pub struct Waiter {
     /// The waiter's position in the store's queue.
     pub place: Place,
-    /// The maximum number of holders that this waiter allows, including itself.
+    /// The limit on concurrent holders of the lock that this waiter has requested. The waiter
+    /// itself counts towards the limit.
     pub at_most: u32,
     /// The time until the waiter loses its place, unless it makes another attempt.
     pub remaining: Duration,

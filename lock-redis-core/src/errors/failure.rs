@@ -255,7 +255,8 @@ impl Failure {
     }
 }
 
-/// Returns the results of pipelined commands, unless the server replied to none of them.
+/// Turns the results of pipelined commands into a single error if the server replied to none of the
+/// commands. If it replied to any, returns the results unchanged.
 ///
 /// # Errors
 ///

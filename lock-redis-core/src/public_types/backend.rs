@@ -104,9 +104,12 @@ macro_rules! public_backend {
             /// within 10 s, and [`Permanent`] if the server rejects the credentials. The message
             /// never contains the URL.
             ///
-            /// The first attempt to acquire a lock returns a [`Permanent`] error if a permission is
-            /// missing, or if the server is a sentinel, or a cluster node that does not serve the
-            /// key.
+            /// Some problems are detected only by the first attempt to acquire a lock. That attempt
+            /// returns a [`Permanent`] error in these cases:
+            ///
+            /// - The user lacks a required permission.
+            /// - The server is a sentinel.
+            /// - The server is a cluster node that does not serve the lock's key.
             ///
             /// [`Invalid`]: lock_core::BackendErrorKind::Invalid
             /// [`Transient`]: lock_core::BackendErrorKind::Transient
@@ -219,9 +222,12 @@ macro_rules! public_backend {
                 $Builder($crate::Builder::new($crate::Servers::Cluster(nodes)))
             }
 
-            /// Disables wake-ups: this backend neither publishes them nor subscribes to them.
-            /// Waiters poll instead, in other processes too. Use this if the Redis user may not
-            /// publish and subscribe, because otherwise the first attempt fails.
+            /// Disables wake-ups: this backend neither publishes them nor subscribes to them. Its
+            /// waiters poll instead. Waiters in other processes must also poll to notice this
+            /// backend's releases.
+            ///
+            /// Use this option if the Redis user lacks the permission to publish and subscribe.
+            /// Without the option, that user's first attempt fails.
             #[must_use]
             pub fn without_wakeups(self) -> Self {
                 Self(self.0.without_wakeups())
@@ -235,10 +241,10 @@ macro_rules! public_backend {
             /// for example after a failover. Choose a lifetime that exceeds the clock skew between
             /// your servers.
             ///
-            /// Tokens can go backwards if the server loses its data while a counter is ahead of the
-            /// server's clock. A token is a time in microseconds, and a grant reserves up to 64
-            /// tokens for hand-offs. So a counter is normally at most 64 µs ahead. It can get
-            /// further ahead if its lock is granted more than 15,000 times per second.
+            /// Tokens can go backwards if the server loses its data while a lock's counter is ahead
+            /// of the server's clock. A counter is normally at most 64 µs ahead, because tokens
+            /// count microseconds and each grant reserves up to 64 of them for hand-offs. It can
+            /// get further ahead if the lock is granted more than 15,000 times per second.
             #[must_use]
             pub fn with_counter_lifetime(self, lifetime: ::std::time::Duration) -> Self {
                 Self(self.0.with_counter_lifetime(lifetime))

@@ -40,10 +40,13 @@ macro_rules! public_builder {
         ///
         /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
         ///
-        /// Without the fourth line of the ACL (the sorted-set commands from `+zadd` to `+zscore`),
-        /// each release wakes all waiters, and an attempt on a lock that other clients hold as
-        /// readers or as a semaphore fails with `LockError::Conflict`. Without these commands,
-        /// Redis 6.2 also logs a denied command for each client.
+        /// Leaving out the fourth line of the ACL (the sorted-set commands from `+zadd` to
+        /// `+zscore`) has these effects:
+        ///
+        /// - Each release wakes all waiters.
+        /// - An attempt fails with `LockError::Conflict` if other clients hold the key as a read
+        ///   lock or a semaphore.
+        /// - Redis 6.2 logs a denied command for each client.
         ///
         /// The first attempt to acquire a lock reports most missing permissions, even those that
         /// are needed only to release a lock or to wait for one. A missing `+eval` or permission
@@ -65,8 +68,8 @@ macro_rules! public_builder {
             /// but the client keeps connecting, so that a later request can use the connection. A
             /// limit that you set here never grows.
             ///
-            /// If a login hangs, the client also starts a second login concurrently, unless you
-            /// have set this timeout.
+            /// By default, if opening a connection hangs, the client tries to open a second one
+            /// concurrently. Setting this timeout turns that off.
             ///
             /// Opening a connection takes two round trips with redis-rs and five with fred. TLS
             /// adds one or two, a database other than 0 adds one, and Sentinel doubles the sum.

@@ -206,7 +206,8 @@ impl<C: Client> Backend<C> {
         self
     }
 
-    /// Generates fencing tokens without the server's clock. The counters never expire.
+    /// Generates fencing tokens without the server's clock. The counters that store each lock's
+    /// last token then never expire.
     #[must_use]
     pub const fn without_server_clock(mut self) -> Self {
         self.counter_lifetime = None;
