@@ -320,7 +320,7 @@ fn list(
             Some(Ok(key)) if key.as_str().starts_with(prefix) => held.push((key, holder)),
             Some(_) => {}
             None => left_out(&format_args!(
-                "{}, which is held and damaged: the name of its lock cannot be read",
+                "the damaged file {}: its lock is held, but the lock's name cannot be read",
                 path.display()
             )),
         }

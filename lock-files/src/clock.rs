@@ -25,14 +25,15 @@ pub(crate) fn find_boot() -> Result<(), BackendError> {
         Ok(boot) => boot,
         Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => None,
         Err(error) => {
-            let message = format!("cannot read the id of this boot: {error}");
+            let message = format!("cannot read the system's boot ID: {error}");
             return Err(BackendError::transient(message).with_source(error));
         }
     };
     if boot.is_none() && cfg!(unix) {
         lock_core::backend::kit::warn(
-            "file locks use the wall clock here, and can have two holders if it is set forward: \
-             let this process read /proc/sys/kernel/random/boot_id and /proc/self",
+            "the boot clock cannot be identified, so file locks use the wall clock. If the wall \
+             clock is set forward, a lock can expire early and have two holders: let this process \
+             read /proc/sys/kernel/random/boot_id and /proc/self",
         );
     }
     let _ = BOOT.set(boot.map(|(id, offset)| (hash(id.trim().as_bytes()), offset)));

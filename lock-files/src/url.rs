@@ -17,7 +17,7 @@ pub(crate) fn parse(url: &str) -> Result<(PathBuf, bool), BackendError> {
     if !matches!((parts.credentials, parts.hosts), (None, "" | "localhost"))
         || !path.starts_with('/')
     {
-        return Err(invalid("it has a host, or a path that is not absolute"));
+        return Err(invalid("the path must be absolute, with no host before it"));
     }
     if path.contains('#') {
         return Err(invalid("a # in the path must be written %23"));

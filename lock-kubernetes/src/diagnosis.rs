@@ -80,7 +80,7 @@ fn rights(missing: &[&str]) -> Finding {
         ["watch", "list"] => (Verdict::Warning, "waiters poll, and `fencelock list` fails"),
         _ => (
             Verdict::Failed,
-            "it cannot take locks, unless its Role lists their Leases in resourceNames",
+            "the user can acquire only the locks whose Leases a Role lists in resourceNames",
         ),
     };
     let missing = missing.join(", ");

@@ -156,9 +156,10 @@ impl RecordStore for Leases {
         if answer.status == StatusCode::FORBIDDEN {
             // A full quota, or a Role without `create`, must not stop a lock that has its Lease.
             warn(
-                "the API server rejects the creation of a Lease, so new locks fail, and a client \
-                 gets the lock of a dead holder only after waiting for a whole ttl: check the \
-                 Role's verb `create`, and the namespace's quota of Leases",
+                "the API server denies creating Leases, so a lock without an existing Lease cannot \
+                 be acquired. The client also needs `create` to read the server's clock, so it \
+                 must wait a whole ttl for a dead holder's lock. Check that the Role allows \
+                 `create`, and that the namespace's Lease quota is not full",
             );
             return Ok(None);
         }

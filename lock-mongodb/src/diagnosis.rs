@@ -51,7 +51,8 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
     findings.push(match Changes(server.clone()).open().await {
         Ok(_) => Finding::passed("wakeups", "a change stream wakes the waiters"),
         Err(error) if error.kind() == BackendErrorKind::Unsupported => {
-            Finding::passed("wakeups", "waiters poll, because the server is standalone")
+            let text = "a standalone server has no change streams, so waiters poll for the lock";
+            Finding::passed("wakeups", text)
         }
         Err(error) => finding("wakeups", Verdict::Warning, &error),
     });
@@ -60,16 +61,16 @@ pub(crate) async fn diagnose(server: &Server, key: &LockKey) -> Vec<Finding> {
 
 /// Reports the effects of a failover. `None` for a single server.
 async fn of_members(server: &Server) -> Option<Finding> {
-    const FROZEN: &str = "a frozen primary is replaced after about 20 s, so give `fencelock run` a \
-                          ttl of 60 s to keep its lock during such a failover";
+    const FROZEN: &str = "if the primary hangs, locks cannot be renewed for about 20 s: use a \
+                          ttl of 60 s so that `fencelock run` keeps its lock during the failover";
     let hello = match server.command(doc! { "hello": 1 }, "hello").await {
         Ok(hello) => hello,
         Err(error) => return Some(finding("hosts", Verdict::Unknown, &error)),
     };
     if hello.contains_key("arbiters") {
-        let text =
-            "the replica set has an arbiter, so the loss of one secondary can stop all locks";
-        let advice = format!("replace the arbiter by a member with data. Also, {FROZEN}");
+        let text = "the replica set has an arbiter, which does not count towards majority writes, \
+                    so all lock requests can fail while one secondary is down";
+        let advice = format!("replace the arbiter with a data-bearing member. Also, {FROZEN}");
         return Some(Finding::new("hosts", Verdict::Warning, text, advice));
     }
     hello

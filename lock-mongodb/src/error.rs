@@ -15,8 +15,9 @@ pub(crate) const NOT_PRIMARY: i32 = 10107;
 const ATLAS: i32 = 8000;
 
 /// A primary that has lost its majority does not reject a request, but never responds.
-const CHECK_MEMBERS: &str = "check that the server runs. A replica set needs a primary, and a \
-                             majority of members with data: see rs.status()";
+const CHECK_MEMBERS: &str = "check that the server runs. In a replica set, check with \
+                             rs.status() that there is a primary, and that the primary and the \
+                             reachable secondaries form a majority";
 
 pub(crate) fn no_answer() -> BackendError {
     BackendError::unknown("no response in time").with_advice(CHECK_MEMBERS)
@@ -32,7 +33,7 @@ pub(crate) fn not_connected(error: BackendError) -> BackendError {
         return error;
     }
     error.with_advice(format!(
-        "{CHECK_MEMBERS}. Both sides must use TLS, or neither"
+        "{CHECK_MEMBERS}. Also check that the client and the server both use TLS, or neither does"
     ))
 }
 

@@ -93,7 +93,7 @@ async fn inspect(server: &Server) -> Result<Layout, BackendError> {
             return refuse("has a TTL index that would delete held locks");
         }
         if matches!(index.get_bool("unique"), Ok(true)) && !key.contains_key("_id") {
-            return refuse("has a unique index that would reject locks");
+            return refuse("has a unique index that could cause duplicate key errors for locks");
         }
         if expires {
             layout = Layout::Complete;

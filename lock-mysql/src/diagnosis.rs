@@ -68,11 +68,11 @@ fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {
         "sync_binlog=0" if has_binary_log => ("durability", "a crash", "set it to 1"),
         "wsrep_on=ON" | "group_replication_single_primary_mode=OFF" => (
             "hosts",
-            "another primary",
+            "connecting clients to different primaries",
             "connect all clients to the same node of the cluster",
         ),
         _ => return None,
     };
-    let text = format!("with {setting}, {cause} can give a lock a second holder");
+    let text = format!("with {setting}, {cause} can let two clients hold the same lock");
     Some(Finding::new(topic, Verdict::Warning, text, advice))
 }

@@ -133,7 +133,8 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
         1129 => (
             Permanent,
             "the server blocks this host after too many interrupted logins",
-            "correct the clients' TLS settings, and flush the server's host cache",
+            "failed TLS handshakes are a possible cause: check the TLS settings of the clients on \
+             this host, then flush the server's host cache",
         ),
         1184 => (
             Permanent,

@@ -89,7 +89,7 @@ impl Url {
             return Err(form("the database is missing"));
         }
         if url.user.contains('\0') || url.database.contains('\0') {
-            return Err(form("the user or the database has a zero byte"));
+            return Err(form("the user or database name contains a NUL byte"));
         }
         if url.tls.cert.is_some() != url.tls.key.is_some() {
             return Err(invalid_url(
@@ -177,7 +177,8 @@ fn foreign_mode(name: &str, value: &str) -> Result<Option<Mode>, &'static str> {
         | ("sslaccept", "strict")
         | ("ssl", r#"{"rejectunauthorized":true}"#) => Ok(Some(Mode::VerifyIdentity)),
         _ if name.contains("verify") || matches!(name, "ssl" | "tls" | "sslaccept") => Err(
-            "has a value that is not supported: a certificate is always checked, so use ssl-mode and ssl-ca",
+            "has a value that is not supported: certificate verification cannot be turned off; \
+             configure TLS with ssl-mode and ssl-ca",
         ),
         _ => Err("is unknown: use table, socket, ssl-mode, ssl-ca, ssl-cert and ssl-key"),
     }

@@ -18,7 +18,7 @@ pub(crate) async fn of_folder(
                       object `_missing` and rerun the check";
         Finding::new("conditions", Verdict::Warning, text, advice)
     } else {
-        Finding::passed("conditions", "the server honours the conditions of writes")
+        Finding::passed("conditions", "the server supports conditional writes")
     };
     let rights = match folder.paths().await {
         Ok(_) => Finding::passed("rights", "the client may get, put and list objects"),

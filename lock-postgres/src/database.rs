@@ -105,7 +105,8 @@ impl Database {
             } else if failure.has_code(code::UNDEFINED_COLUMN) && layout == Layout::Migrated {
                 self.state().layout = None;
                 let cause = BackendError::from(failure);
-                return BackendError::transient(format!("the table has changed: {cause}")).into();
+                let text = format!("the columns of the table fencelock have changed: {cause}");
+                return BackendError::transient(text).into();
             }
             failure
         })

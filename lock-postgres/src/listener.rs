@@ -85,8 +85,8 @@ struct Subscriber {
 type Listening = Option<Result<(), BackendError>>;
 
 fn pooled() -> BackendError {
-    let text = "a pooler does not forward wake-ups: pass the URL of the PostgreSQL server itself \
-         to `with_listener` or `--wakeup-url`";
+    let text = "a connection pooler does not forward wake-ups (LISTEN/NOTIFY): pass the URL of \
+         the PostgreSQL server itself to `with_listener` or `--wakeup-url`";
     BackendError::new(BackendErrorKind::Unsupported, text)
 }
 

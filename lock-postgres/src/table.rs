@@ -136,9 +136,9 @@ impl Database {
         }
         if has_others {
             warn(&format!(
-                "locks use the table fencelock in the schema {:?}, and do not exclude locks in the \
-                 table of that name in {others}: drop the extra tables, or name the right schema \
-                 with {NAMING}",
+                "this client uses the table fencelock in the schema {:?}, but a client that uses \
+                 the table of that name in {others} could hold the same lock at the same time: \
+                 drop the extra tables, or name the right schema with {NAMING}",
                 ours.schema
             ));
         }

@@ -59,7 +59,7 @@ pub(crate) fn run(start: &Start) -> Failure {
             let message = "the command was not started: the parent fencelock process has exited";
             return Failure::new(exit::SYSTEM, message);
         }
-        Err(error) => return Failure::system("receive the start message", &error),
+        Err(error) => return Failure::system("read from the parent fencelock process", &error),
     };
     if let Err(error) = stdio::dup2_stdin(&input) {
         return Failure::system("pass on the standard input", &error.into());

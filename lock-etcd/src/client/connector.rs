@@ -195,8 +195,9 @@ impl Connector {
         {
             let member = &connection.member;
             warn(&format!(
-                "etcd at {member} belongs to a different cluster than the previous connection, so \
-                 a lock can have two holders: run `fencelock check`"
+                "etcd at {member} reports a different cluster ID than the previous connection \
+                 did. Separate clusters do not share locks, so a lock can have two holders: run \
+                 `fencelock check`"
             ));
         }
     }

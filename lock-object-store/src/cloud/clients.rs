@@ -152,7 +152,8 @@ impl Bucket {
             return Ok(());
         }
         Err(self.invalid(
-            "the endpoint in an environment variable must be a plain http:// or https:// URL",
+            "the endpoint in an environment variable must be an http:// or https:// URL without \
+             credentials, a query string or special characters",
         ))
     }
 

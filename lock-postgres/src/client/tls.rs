@@ -57,7 +57,7 @@ fn rustls(security: &Security) -> Result<tokio_postgres_rustls::MakeRustlsConnec
         Some(pem) if pem.trim_start().starts_with("-----") => Ok(Some(pem.clone().into_bytes())),
         Some(file) => lock_core::backend::kit::read_credentials_file(file)
             .map(Some)
-            .map_err(|error| invalid(format!("cannot read the file of {name}: {error}"))),
+            .map_err(|error| invalid(format!("cannot read the {name} file: {error}"))),
     };
     let authorities = read("sslrootcert", &security.authorities)?;
     let settings = Settings {

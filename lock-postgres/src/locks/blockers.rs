@@ -100,7 +100,8 @@ impl Store {
                     let cause = BackendError::from(failure);
                     return Err(BackendError::permanent(format!(
                         "cannot end the transaction of process {process}: {cause}: \
-                         connect as its user, or as a member of pg_signal_backend"
+                         connect as the user of that transaction, or as a member of \
+                         pg_signal_backend"
                     )));
                 }
                 ended => drop(ended?),

@@ -176,7 +176,8 @@ impl Reader {
         }
         if !matches!(name, "application_name" | "options") && misplaced_password::is_in(&value) {
             return Err(format!(
-                "`{name}` contains a password: check the separator before it"
+                "the value of `{name}` seems to contain a password setting: check the separator \
+                 before that setting"
             ));
         }
         let value = match (name, self.values.remove(name)) {

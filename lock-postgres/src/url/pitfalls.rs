@@ -21,7 +21,7 @@ pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
     let strictest = values("sslmode").filter_map(Mode::of_sslmode).max();
     let trusts_system = values("sslrootcert").next_back() == Some(b"system");
     let of_tls = match sslmode.map_or(ssl, Mode::of_sslmode) {
-        _ if sslmode == Some(b"") => Some("`sslmode` is empty, so it does not require TLS"),
+        _ if sslmode == Some(b"") => Some("`sslmode` is empty, so TLS is not required"),
         Some(Mode::Disable) if trusts_system => {
             Some("sslmode=disable turns TLS off, despite sslrootcert=system")
         }

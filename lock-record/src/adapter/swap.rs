@@ -175,7 +175,8 @@ impl<S: RecordStore> RecordBackend<S> {
             }
         }
         Err(BackendError::unknown(
-            "other clients change the lock's record too often: try again",
+            "cannot update the lock's record, because other clients kept changing it concurrently: \
+             try again",
         ))
     }
 

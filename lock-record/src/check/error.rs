@@ -36,7 +36,7 @@ pub enum CheckError {
     #[error("the store's clock runs too fast, or its resolution is coarser than declared")]
     FastClock,
     /// Several concurrent writes create the same record.
-    #[error("the store lets several simultaneous writes create one record")]
+    #[error("the store accepts several simultaneous writes that each create the same record")]
     CreatesNotAtomically,
     /// Two different keys map to the same record.
     #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]

@@ -64,7 +64,7 @@ pub(crate) async fn run_extended(
         ("a", "A", "case"),
         ("b", "b ", "a trailing space"),
         ("o", "ö", "an accent"),
-        ("🔒", "🔑", "a character of four bytes"),
+        ("🔒", "🔑", "a 4-byte UTF-8 character"),
         (
             &format!("{long}1"),
             &format!("{long}2"),

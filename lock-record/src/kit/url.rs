@@ -48,7 +48,7 @@ impl Url {
             if name != "margin" && !allowed.contains(&name) {
                 let allowed = allowed.join(", ");
                 return Err(invalid_url(format!(
-                    "unknown option: its options are {allowed} and margin"
+                    "unknown option: the valid options are {allowed} and margin"
                 )));
             }
             if value.is_empty() || options.insert(name.to_owned(), decode(value)?).is_some() {

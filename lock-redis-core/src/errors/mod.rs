@@ -97,8 +97,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         ),
         FailureKind::ServerError if is_subscribers_only(failure.text()) => (
             Permanent,
-            "the connection has subscriptions over RESP2 and runs no other command: use a separate client for locks, or \
-             RESP3"
+            "the connection is subscribed to Pub/Sub channels, so with RESP2 it cannot run lock \
+             commands: use a separate client for locks, or use RESP3"
                 .to_owned(),
         ),
         // A known rejection happens before a script runs. Any other error may come from the middle
@@ -125,7 +125,9 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     // A server may have accepted an earlier copy of the request. A missing permission or a wrong
     // key type would have stopped every copy.
     let error = if failure.may_be_resent() && (kind == Transient || about_credentials) {
-        BackendError::unknown(format!("{message} (the request may have been sent before)"))
+        BackendError::unknown(format!(
+            "{message} (an earlier copy of the request may have reached the server)"
+        ))
     } else {
         BackendError::new(kind, message)
     };

@@ -206,7 +206,8 @@ impl<C: Client> Connect for Probe<C> {
             return match request_to_single_server_failed(&failure).kind() {
                 _ if !failure.is_answer() => Err(not_chosen(&failure)),
                 BackendErrorKind::Permanent => Ok(routes.share(
-                    &"the server rejects the test key that identifies the client's database",
+                    &"the server rejected the test key that fencelock writes to check which \
+                      database the client uses",
                 )),
                 _ => Ok(Probed::NotWritable(not_chosen(&failure))),
             };
@@ -225,7 +226,7 @@ impl<C: Client> Connect for Probe<C> {
             Ok(reply) if reply.after_word("absent").is_some() => {
                 "the client's settings select a different database than its connection uses"
             }
-            _ => "the server rejects a script from the user in the client's settings",
+            _ => "the server rejected a test script on a new connection with the client's settings",
         };
         // A restart, a failover or an eviction may have deleted the marker.
         match routes.send(&["DEL", &marker]).await {

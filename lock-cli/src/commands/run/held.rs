@@ -147,9 +147,9 @@ pub(crate) async fn acquire(
             let period = period.map(ToString::to_string).unwrap_or_default();
             if is_early {
                 log::say(&format_args!(
-                    "warning: this run starts in the last seconds of {period}, for which the job \
-                     is already done, so the next period may be skipped: schedule the job later, \
-                     as with `5 0 * * *`"
+                    "warning: the job is already done for {period}, which ends in a few seconds. \
+                     If this run was meant for the next period, that period may be skipped: \
+                     schedule the job later, as with `5 0 * * *`"
                 ));
             }
             let message = format!(

@@ -299,9 +299,9 @@ async fn hold(
             }
             if code == 0 && was_stopped && is_scheduled && !run.any_result {
                 log::say(
-                    &"warning: the job has exited with 0 after a signal, so it may be unfinished, \
-                      counts as failed and can run again: if the job always finishes its work \
-                      after a signal, use --signal-command-only",
+                    &"warning: the job exited with code 0 after a signal, so it may be \
+                      unfinished. This run counts as failed, and the job can run again. If the job \
+                      always finishes its work after a signal, use --signal-command-only",
                 );
             }
             let failure = failure_of(status, was_stopped);

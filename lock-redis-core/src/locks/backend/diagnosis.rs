@@ -102,7 +102,8 @@ impl<C: Client> Backend<C> {
             Err(error) => return unknown_rights(&error),
         }
         if self.is_ordered() && !self.has_queues() {
-            let text = "waiters are not served in FIFO order, and locks cannot be shared";
+            let text = "the user lacks permissions for the FIFO queue, so waiters are not served \
+                        in FIFO order, and shared locks may not work";
             let advice = "give the user +zadd +zcard +zrangebyscore +zrem +zscore +zcount +zrange \
                  +pexpireat, and access to all channels that start with the prefix";
             return rights(Verdict::Warning, text, advice);
@@ -116,7 +117,7 @@ impl<C: Client> Backend<C> {
             ) {
                 return unknown_rights(&error);
             }
-            let text = format!("locks cannot be shared: {error}");
+            let text = format!("cannot acquire a shared lock: {error}");
             let advice = "give the user +zadd +zrangebyscore +zrem +zscore +zcount +zrange \
                           +pexpireat";
             return rights(Verdict::Warning, &text, advice);
