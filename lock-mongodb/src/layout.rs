@@ -77,8 +77,9 @@ async fn inspect(server: &Server) -> Result<Layout, BackendError> {
     };
     let refuse = |flaw| {
         let error = BackendError::permanent(format!("the collection {name} {flaw}"));
-        Err(error
-            .with_advice("drop it and run `fencelock init`, or name another collection in the URL"))
+        Err(error.with_advice(
+            "drop the collection and run `fencelock init`, or name another one in the URL",
+        ))
     };
     let options = collection.get_document("options").ok();
     let is_set = |(option, _): &&(&str, _)| options.is_some_and(|it| it.contains_key(option));

@@ -25,7 +25,10 @@ pub enum CheckError {
     #[error("the store accepts a write with a version for a record that does not exist")]
     SwapsMissing,
     /// Several concurrent writes with the same version are accepted.
-    #[error("the store accepts several simultaneous writes with the same version")]
+    #[error(
+        "the store accepts several simultaneous writes that expect the same version of a record, \
+         but must accept only one"
+    )]
     NotAtomic,
     /// The store has a clock, but a write has no timestamp, or its timestamp is not from the time
     /// of the write.
@@ -36,7 +39,10 @@ pub enum CheckError {
     #[error("the store's clock runs too fast, or its resolution is coarser than declared")]
     FastClock,
     /// Several concurrent writes create the same record.
-    #[error("the store accepts several simultaneous writes that each create the same record")]
+    #[error(
+        "the store accepts several simultaneous writes that each create the same record, but must \
+         accept only one"
+    )]
     CreatesNotAtomically,
     /// Two different keys map to the same record.
     #[error("the store mixes up keys that differ in {0}: compare whole keys, as bytes")]

@@ -263,9 +263,9 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             boxed(self.pause(pause)).await;
             let before = std::mem::replace(&mut last, self.release().await);
             is_missing &= last != ReleaseOutcome::Gone;
-            // If a release finds no entry right after a release with an unknown outcome, send one
-            // more. The store may be recovering from a stall and processing requests out of order,
-            // so a delayed attempt to acquire the lock could still create the entry.
+            // This task cleans up after an attempt that got no response. If the previous release
+            // got none either, the store was stalled, and may now process requests out of order. So
+            // finding no entry proves nothing yet: the attempt may be next. Release once more.
             if (before, last) == (ReleaseOutcome::Unknown, ReleaseOutcome::NotFound) {
                 pause = self.timeouts.usual;
                 continue;
