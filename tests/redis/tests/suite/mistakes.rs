@@ -53,8 +53,10 @@ async fn a_lazy_client_names_a_server_that_is_no_cluster_and_rarely_asks_it() {
     for _ in 0..200 {
         call().await;
     }
-    // A discovery asks twice, and at most ten start each second.
-    let allowed = 4 + start.elapsed().as_millis() / 50;
+    // A discovery asks twice, and at most ten start each second. After the server's error, the
+    // client also replaces its connection, at most once a second and with up to five round trips.
+    let millis = start.elapsed().as_millis();
+    let allowed = 2 * (1 + millis / 100) + 5 * (1 + millis / 1000);
     let requests = proxy.round_trips() - before;
     assert!(requests as u128 <= allowed, "{requests} requests");
 }
