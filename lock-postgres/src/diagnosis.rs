@@ -125,6 +125,6 @@ fn migration(layout: Layout) -> Finding {
 fn unusable_table(error: &BackendError) -> Finding {
     let advice = error
         .advice()
-        .unwrap_or("check the database and the schema in the URL");
+        .unwrap_or("check the database and the schema in the URL, and GRANT USAGE on that schema");
     Finding::new("table", Verdict::Failed, error.summary(), advice)
 }

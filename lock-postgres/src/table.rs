@@ -193,7 +193,10 @@ impl Database {
                 let step = format!("`fencelock init` or `PostgresBackend::{constant}`");
                 (
                     refusal.message,
-                    format!("run {step} as a user that has the missing permission"),
+                    format!(
+                        "run {step} as a user that has CREATE on the schema, or as the table's \
+                         owner if the table exists"
+                    ),
                 )
             }
             Err(Failure::Refused(refusal)) if refusal.code == code::INVALID_SCHEMA => (
