@@ -102,7 +102,7 @@ async fn a_collection_on_which_locks_would_break_is_refused() {
         let error = locks(&url).await.lock("k").try_acquire().await.unwrap_err();
         let text = error.to_string();
         assert!(
-            !error.is_retryable() && text.contains(flaw) && text.contains("drop it"),
+            !error.is_retryable() && text.contains(flaw) && text.contains("drop the collection"),
             "{text}"
         );
         let backend = MongodbBackend::connect(&url).await.unwrap();
