@@ -35,8 +35,7 @@ pub(crate) struct Arguments {
 
 impl Arguments {
     /// Returns `None` if help was requested.
-    pub(crate) fn parse() -> Result<Option<Self>, lexopt::Error> {
-        let mut parser = lexopt::Parser::from_env();
+    pub(crate) fn parse(mut parser: lexopt::Parser) -> Result<Option<Self>, lexopt::Error> {
         let mut arguments = Self {
             quick: false,
             headline: false,
@@ -103,4 +102,33 @@ impl Arguments {
 fn positive(parser: &mut lexopt::Parser) -> Result<usize, lexopt::Error> {
     let number: NonZeroUsize = parser.value()?.parse()?;
     Ok(number.get())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse(words: &str) -> Result<Option<Arguments>, lexopt::Error> {
+        Arguments::parse(lexopt::Parser::from_args(words.split(' ')))
+    }
+
+    #[test]
+    fn a_workload_is_chosen_by_the_beginning_of_its_name() {
+        let arguments = parse("--workload redis --repetitions 3").unwrap().unwrap();
+        assert!(arguments.wants("redis-one"));
+        assert!(!arguments.wants("postgres-one"));
+        assert_eq!(arguments.repetitions(9), 3);
+    }
+
+    #[test]
+    fn a_count_of_zero_and_an_unknown_workload_are_rejected() {
+        for (words, cause) in [
+            ("--repetitions 0", "zero"),
+            ("--work-millis 0", "zero"),
+            ("--workload redis --workload rdis", "\"rdis\""),
+        ] {
+            let error = parse(words).err().expect(words).to_string();
+            assert!(error.contains(cause), "{words}: {error}");
+        }
+    }
 }

@@ -61,7 +61,7 @@ fn main() -> ExitCode {
         }
         _ => {}
     }
-    let arguments = match Arguments::parse() {
+    let arguments = match Arguments::parse(lexopt::Parser::from_env()) {
         Ok(Some(arguments)) => arguments,
         Ok(None) => {
             println!("{USAGE}");
