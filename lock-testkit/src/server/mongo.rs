@@ -11,14 +11,16 @@ use super::{Directory, Port, Process, eventually, is_installed};
 
 const PROGRAMS: &str = "FENCELOCK_MONGODB_BIN";
 
-/// Small files, and the command `configureFailPoint`.
-const FOR_TESTS: [&str; 7] = [
+/// Small files, and the command `configureFailPoint`. The server does not save its sessions,
+/// because its counters of commands would include those writes.
+const FOR_TESTS: [&str; 8] = [
     "--bind_ip=127.0.0.1",
     "--nounixsocket",
     "--quiet",
     "--wiredTigerCacheSizeGB=0.25",
     "--wiredTigerEngineConfigString=log=(prealloc=false,file_max=10MB)",
     "--setParameter=diagnosticDataCollectionEnabled=false",
+    "--setParameter=disableLogicalSessionCacheRefresh=true",
     "--setParameter=enableTestCommands=1",
 ];
 
