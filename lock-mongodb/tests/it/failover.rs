@@ -17,6 +17,7 @@ async fn try_to_steal(rival: &Locks, guards: &[LockGuard], end: impl Fn() -> boo
     let mut busy = 0;
     for guard in guards.iter().cycle().take_while(|_| !end()) {
         let attempt = rival.lock(guard.key().name()).try_acquire().await;
+        assert!(attempt.is_err() || !guard.is_held(), "two holders");
         busy += usize::from(attempt.unwrap_err().is_busy());
         sleep(SECOND / 20).await;
     }
