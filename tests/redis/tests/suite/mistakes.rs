@@ -49,16 +49,22 @@ async fn a_lazy_client_names_a_server_that_is_no_cluster_and_rarely_asks_it() {
     let backend = patient(Backend::builder(url)).connect_lazy().unwrap();
     let call = async || attempt(&backend, &key("k"), &owner()).await.unwrap_err();
     assert_error(&call().await, BackendErrorKind::Permanent, "write redis://");
-    let (start, before) = (Moment::now(), proxy.round_trips());
+    let start = Moment::now();
+    let logins_before = proxy.connections();
+    server.cli(&["CONFIG", "RESETSTAT"]);
     for _ in 0..200 {
         call().await;
     }
-    // A discovery asks twice, and at most ten start each second. After the server's error, the
-    // client also replaces its connection, at most once a second and with up to five round trips.
+    let stats = server.cli(&["INFO", "commandstats"]).text();
+    let logins = proxy.connections() - logins_before;
     let millis = start.elapsed().as_millis();
-    let allowed = 2 * (1 + millis / 100) + 5 * (1 + millis / 1000);
-    let requests = proxy.round_trips() - before;
-    assert!(requests as u128 <= allowed, "{requests} requests");
+    // A discovery asks twice, and at most ten start each second.
+    let line = stats.lines().find(|it| it.starts_with("cmdstat_cluster"));
+    let calls = line.map(|line| line.split(['=', ',']).nth(1).unwrap());
+    let requests: u128 = calls.map_or(0, |calls| calls.parse().unwrap());
+    assert!(requests <= 2 * (1 + millis / 100), "{requests} requests");
+    // After the server's error, the client replaces its connection at most once a second.
+    assert!(logins as u128 <= 1 + millis / 1000, "{logins} logins");
 }
 
 /// The seed that is down may be a node, but it would reject the password too.
