@@ -191,8 +191,8 @@ impl<S: RecordStore> RecordBackend<S> {
 
     /// Returns two facts about the store for the macro `backend_tests!`:
     ///
-    /// 1. How long an entry may outlast its ttl. This is `None` if the backend does not use the
-    ///    store's clock.
+    /// 1. How much later than its ttl an entry may expire. This is `None` if the backend does not
+    ///    use the store's clock.
     /// 2. Whether the store can report that a write was definitely rejected.
     #[doc(hidden)]
     pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
