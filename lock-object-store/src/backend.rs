@@ -28,7 +28,7 @@ use crate::store::Objects;
 ///
 /// # The bucket
 ///
-/// Connecting tests the server with five writes to *probe objects* (objects that belong to no
+/// Connecting tests the server with a few writes to *probe objects* (objects that belong to no
 /// lock), and rejects a server that handles their preconditions incorrectly. Clients also write
 /// probe objects to read the server's clock. The backend also works with a bucket policy that
 /// requires conditional writes. The project's tests cover faulty servers and such policies only
@@ -74,7 +74,7 @@ lock_record::forward_backend!(ObjectStoreBackend);
 
 impl ObjectStoreBackend {
     /// Creates a backend that keeps its locks in `folder` of an `ObjectStore` that the application
-    /// provides. It first checks that the server honours write preconditions, with five writes to
+    /// provides. It first checks that the server honours write preconditions, with a few writes to
     /// test objects that belong to no lock. The backend never reconnects or reconfigures the store.
     ///
     /// **Warning:** with an `ObjectStore` that the application provides, the loss of a lock can go

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{join, try_join3};
+use futures_util::future::{join, try_join};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
@@ -64,31 +64,38 @@ impl Folder {
             e_tag: Some("\"0x8D0000000000000\"".to_owned()),
             version: Some("1".to_owned()),
         });
-        let on_existing = async {
-            let probe = self.any_probe();
-            let version = self.create_if_missing(&probe).await?;
-            try_join3(
-                self.put_probe(&probe, PutMode::Create),
-                self.put_probe(&probe, wrong.clone()),
-                self.change(&probe, version),
-            )
-            .await
-        };
+        let on_existing = self.check_existing(wrong.clone());
         // If the server creates the object, it stays, so all later clients detect the problem too.
         let on_missing = async {
             self.put_probe(&missing, wrong.clone()).await?;
             self.exists(&missing).await
         };
         let (on_existing, swaps_missing) = join(on_existing, on_missing).await;
-        let (created, swapped, ()) = on_existing?;
-        let place = &self.place;
-        if created.is_some() || swapped.is_some() {
+        on_existing.and(swaps_missing)
+    }
+
+    /// Checks the preconditions of writes to an object that exists.
+    async fn check_existing(&self, wrong: PutMode) -> Result<(), BackendError> {
+        let probe = self.any_probe();
+        let created = self.put_probe(&probe, PutMode::Create).await?;
+        let create_again = async {
+            Ok(match created {
+                Some(version) => (version, self.put_probe(&probe, PutMode::Create).await?),
+                // The server has just rejected such a write.
+                None => (self.probe_version(&probe).await?, None),
+            })
+        };
+        let ((version, recreated), swapped) =
+            try_join(create_again, self.put_probe(&probe, wrong)).await?;
+        if recreated.is_some() || swapped.is_some() {
             let why =
                 "the server ignores the conditions of writes, so its locks would not be exclusive";
             let kind = BackendErrorKind::Unsupported;
-            return Err(BackendError::new(kind, format!("{place}: {why}")));
+            return Err(BackendError::new(kind, format!("{}: {why}", self.place)));
         }
-        swaps_missing
+        // The valid write comes last. GCS and R2 throttle an object for a second after each change,
+        // and the retries of the other writes do not last for two such seconds.
+        self.change(&probe, version).await
     }
 
     async fn exists(&self, path: &Path) -> Result<bool, BackendError> {
@@ -180,11 +187,14 @@ impl Folder {
     /// The write comes first, because the response to a `HEAD` has no body that explains a
     /// rejection.
     async fn create_if_missing(&self, probe: &Path) -> Result<UpdateVersion, BackendError> {
-        let version = match self.put_probe(probe, PutMode::Create).await? {
-            None => self.version(probe).await?,
-            created => created,
-        };
-        version.ok_or_else(|| {
+        match self.put_probe(probe, PutMode::Create).await? {
+            Some(version) => Ok(version),
+            None => self.probe_version(probe).await,
+        }
+    }
+
+    async fn probe_version(&self, probe: &Path) -> Result<UpdateVersion, BackendError> {
+        self.version(probe).await?.ok_or_else(|| {
             BackendError::transient(format!(
                 "{}: the server reports that a test object exists, but then does not find it",
                 self.place
