@@ -16,7 +16,7 @@ use object_store::{
 use tokio::sync::Semaphore;
 
 use crate::copies::Copies;
-use crate::error::{Effect, failed, is_reset};
+use crate::error::{Effect, failed, is_reset, is_write_protected};
 
 /// Clients spread their probes over this many objects, because GCS allows one write a second to
 /// each.
@@ -260,7 +260,11 @@ impl Folder {
         };
         match answer {
             Ok(written) => Ok(WriteOutcome::Applied(written.into())),
-            Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(rejection),
+            Err(error @ (Error::AlreadyExists { .. } | Error::Precondition { .. }))
+                if !is_write_protected(&error) =>
+            {
+                Ok(rejection)
+            }
             Err(Error::NotFound { .. }) if is_swap => Ok(rejection),
             Err(error) => Err(failed(&self.place, &error, effect, repeats.start > 0)),
         }

@@ -6,13 +6,14 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
+use lock_core::backend::Moment;
 use lock_core::{LockError, Locks, Released};
 use lock_object_store::ObjectStoreBackend;
-use object_store::ClientOptions;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
+use object_store::{ClientOptions, RetryConfig};
 
 use crate::SECOND;
 
@@ -31,6 +32,12 @@ struct Link {
     statuses: Arc<Mutex<Vec<u16>>>,
     /// How many copies of each text have arrived.
     copies: Arc<Mutex<HashMap<String, usize>>>,
+    /// The error code in the body of each rejected write.
+    error_code: Arc<Mutex<Option<&'static str>>>,
+    /// Responds with 429 to each write within a second after the object has changed.
+    is_throttled: bool,
+    changes: Arc<Mutex<HashMap<String, Moment>>>,
+    retries: RetryConfig,
 }
 
 impl Link {
@@ -48,6 +55,7 @@ impl Link {
             .with_access_key_id("dummy-id")
             .with_secret_access_key("dummy-secret")
             .with_bucket_name("locks")
+            .with_retry(self.retries.clone())
             .with_http_connector(self.clone());
         let backend = ObjectStoreBackend::open(Arc::new(client.build().unwrap()), "locks").await;
         *self.counts.lock().unwrap() = (0, 0);
@@ -77,12 +85,19 @@ impl HttpService for Link {
             if old.is_some() { 200 } else { 404 }
         } else {
             counts.1 += 1;
+            let mut changes = self.changes.lock().unwrap();
+            let is_recent = changes
+                .get(path)
+                .is_some_and(|change| change.elapsed() < SECOND);
             if let Some(status) = self.statuses.lock().unwrap().pop_if(|_| is_conditional) {
                 status
+            } else if self.is_throttled && is_recent {
+                429
             } else if is_conditional && expected != old.as_deref() {
                 412
             } else {
                 objects.insert(path.to_owned(), body.clone());
+                changes.insert(path.to_owned(), Moment::now());
                 if is_conditional && self.loses_answers {
                     500
                 } else {
@@ -97,7 +112,10 @@ impl HttpService for Link {
             let reset = io::Error::from(io::ErrorKind::ConnectionReset);
             return Err(HttpError::new(HttpErrorKind::Interrupted, reset));
         }
-        let text = objects.get(path).cloned().unwrap_or_default();
+        let text = match *self.error_code.lock().unwrap() {
+            Some(code) if status > 404 => format!("<Error><Code>{code}</Code></Error>"),
+            _ => objects.get(path).cloned().unwrap_or_default(),
+        };
         let response = http::Response::builder()
             .status(status)
             .header("etag", &text)
@@ -198,4 +216,47 @@ async fn a_refused_write_is_unknown_if_an_earlier_copy_may_still_arrive() {
         assert!(error.to_string().contains("403"), "{error}");
         assert_eq!(matches!(error, LockError::Unknown { .. }), is_unknown);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn connecting_to_a_new_folder_works_with_one_write_per_second() {
+    for _ in 0..20 {
+        let mut link = Link {
+            is_throttled: true,
+            ..Link::default()
+        };
+        // The ten retries last 1 to 1.5 s, like those of the client for a URL.
+        link.retries.backoff.max_backoff = SECOND * 15 / 100;
+        assert!(link.locks().await.lock("k").try_acquire().await.is_ok());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_write_protected_object_is_not_a_lost_race() {
+    for (status, code, is_retryable) in [
+        (409, "BlobImmutableDueToLegalHold", false),
+        (409, "BlobImmutableDueToPolicy", false),
+        (412, "LeaseIdMissing", true),
+    ] {
+        let link = Link::default();
+        let lock = link.locks().await.lock("k");
+        *link.error_code.lock().unwrap() = Some(code);
+        *link.statuses.lock().unwrap() = vec![status; 1000];
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.to_string().contains(code), "{error}");
+        assert!(!matches!(error, LockError::Unknown { .. }), "{error}");
+        assert_eq!(error.is_retryable(), is_retryable, "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_waiter_and_a_holder_survive_a_short_lease_on_the_blob() {
+    let link = Link::default();
+    let lock = link.locks().await.lock("k");
+    *link.error_code.lock().unwrap() = Some("LeaseIdMissing");
+    *link.statuses.lock().unwrap() = vec![412; 3];
+    let guard = lock.acquire().await.unwrap();
+    *link.statuses.lock().unwrap() = vec![412; 3];
+    tokio::time::sleep(60 * SECOND).await;
+    assert_eq!(guard.release().await.unwrap(), Released::Released);
 }
