@@ -38,6 +38,9 @@ use crate::store::Objects;
 /// it never deletes any. On S3, the client needs `s3:ListBucket`. Without it, S3 responds with
 /// "access denied" for a missing object, and connecting fails.
 ///
+/// GCS caches publicly readable objects, so the backend writes with `Cache-Control: no-store`.
+/// It cannot recognize GCS behind a `PrefixStore`, so keep such a bucket private.
+///
 /// A lifecycle rule that deletes current objects must not delete them too early:
 ///
 /// - To prevent a job from running twice, keep objects for longer than any duration that you pass

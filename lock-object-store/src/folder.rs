@@ -10,8 +10,8 @@ use lock_record::kit::{REQUESTS_AT_ONCE, hashed_name, is_hashed_name};
 use lock_record::{Stamp, Stored, WriteOutcome};
 use object_store::path::Path;
 use object_store::{
-    Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode, PutOptions, PutPayload,
-    UpdateVersion,
+    Attribute, Attributes, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode,
+    PutOptions, PutPayload, UpdateVersion,
 };
 use tokio::sync::Semaphore;
 
@@ -41,16 +41,25 @@ pub(crate) struct Folder {
     pub(crate) place: String,
     /// The server accepts a write with a version for an object that does not exist.
     pub(crate) swaps_missing: bool,
+    /// The attributes of each write.
+    attributes: Attributes,
     turns: Semaphore,
 }
 
 impl Folder {
     pub(crate) fn new(store: Arc<dyn ObjectStore>, path: Path, place: String) -> Self {
+        // By default, GCS serves a publicly readable object from a cache for an hour. Other stores
+        // may reject attributes. Only its name identifies a store that the application provides.
+        let mut attributes = Attributes::new();
+        if store.to_string().contains("GoogleCloudStorage") {
+            attributes.insert(Attribute::CacheControl, "no-store".into());
+        }
         Self {
             store,
             path,
             place,
             swaps_missing: false,
+            attributes,
             turns: Semaphore::new(REQUESTS_AT_ONCE),
         }
     }
@@ -151,7 +160,12 @@ impl Folder {
     /// object_store does not expose the server's time, so this reads the timestamp of a new write.
     pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let path = self.any_probe();
-        match self.store.put(&path, random_text().into()).await {
+        let options = self.put_options(PutMode::Overwrite);
+        match self
+            .store
+            .put_opts(&path, random_text().into(), options)
+            .await
+        {
             Ok(_) => {}
             // A bucket policy can require a condition on each write.
             Err(Error::PermissionDenied { .. }) => {
@@ -243,7 +257,7 @@ impl Folder {
     ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let is_swap = matches!(mode, PutMode::Update(_));
         let copies = Copies::default();
-        let mut options = PutOptions::from(mode);
+        let mut options = self.put_options(mode);
         options.extensions.insert(copies.clone());
         let (payload, mut repeats) = (PutPayload::from(text), 0..REPEATS_AFTER_RESET);
         let answer = loop {
@@ -268,6 +282,12 @@ impl Folder {
             Err(Error::NotFound { .. }) if is_swap => Ok(rejection),
             Err(error) => Err(failed(&self.place, &error, effect, repeats.start > 0)),
         }
+    }
+
+    fn put_options(&self, mode: PutMode) -> PutOptions {
+        let mut options = PutOptions::from(mode);
+        options.attributes = self.attributes.clone();
+        options
     }
 
     fn not_applied(&self, error: &Error) -> BackendError {

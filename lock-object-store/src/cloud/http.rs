@@ -56,6 +56,12 @@ impl Connector {
             .tls_backend_preconfigured(tls)
             .user_agent(concat!("fencelock/", env!("CARGO_PKG_VERSION")))
             .http1_only()
+            // The application may enable these features of reqwest. Decompression removes the
+            // `Content-Length` header, which object_store needs.
+            .no_gzip()
+            .no_brotli()
+            .no_zstd()
+            .no_deflate()
             .timeout(REQUEST_LIMIT);
         Ok(client.build()?)
     }
