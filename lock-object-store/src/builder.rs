@@ -25,6 +25,13 @@ use crate::store::Objects;
 /// have no effect, so certificates are always checked. For a keyless login to GCS
 /// (`external_account`), set `GOOGLE_BEARER_TOKEN`.
 ///
+/// An option in the URL overrides its variable. Connecting fails if a variable clearly selects
+/// another account, bucket or endpoint than the URL, such as a connection string for another
+/// account.
+///
+/// **Warning:** The client cannot tell where a custom domain leads. Give all processes the same
+/// endpoint, and the same `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, or a lock can have two holders.
+///
 /// The files in `~/.aws` are not read, so connecting fails if `AWS_PROFILE` is set without
 /// `AWS_ACCESS_KEY_ID`. To use a profile, run
 /// `eval "$(aws configure export-credentials --format env)"`. A running process does not read the

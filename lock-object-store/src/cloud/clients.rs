@@ -7,9 +7,11 @@ use lock_core::backend::{BackendError, BackendErrorKind};
 use lock_record::kit::check_file_size;
 use object_store::ObjectStore;
 
+use super::conflicts::{USE_EMULATOR, check_azure, check_s3};
+use super::endpoint::Endpoint;
 use super::http::{Connector, RETRIES};
 use super::tokens::{Provider, Tokens};
-use super::{Bucket, is_endpoint, is_name};
+use super::{Bucket, is_name};
 
 type Client = Result<Arc<dyn ObjectStore>, BackendError>;
 
@@ -43,7 +45,10 @@ pub(super) fn s3(bucket: &Bucket) -> Client {
         return Err(bucket.invalid("the region in an environment variable is not a valid name"));
     }
     let endpoint = builder.get_config_value(&Key::S3Endpoint);
-    bucket.check_endpoint(endpoint.or(builder.get_config_value(&Key::Endpoint)))?;
+    if let Some(text) = endpoint.or(builder.get_config_value(&Key::Endpoint)) {
+        let endpoint = bucket.check_endpoint(&text)?;
+        check_s3(url, variables, &endpoint).map_err(|why| bucket.invalid(why))?;
+    }
     let authorities = variables.get("AWS_CA_BUNDLE").map(str::to_owned);
     let builder = builder.with_http_connector(Connector { authorities });
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
@@ -64,7 +69,10 @@ pub(super) fn gcs(bucket: &Bucket) -> Client {
     for (key, value) in variables.settings("GOOGLE_").chain(in_url) {
         builder = builder.with_config(key, value);
     }
-    bucket.check_endpoint(builder.get_config_value(&Key::BaseUrl))?;
+    if let Some(text) = builder.get_config_value(&Key::BaseUrl) {
+        bucket.check_endpoint(&text)?;
+        builder = builder.with_config(Key::BaseUrl, text.trim_end_matches('/'));
+    }
     let builder = builder.with_http_connector(Connector::default());
     let builder = builder.with_retry(RETRIES).with_bucket_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
@@ -81,13 +89,8 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
     let Bucket { url, variables, .. } = bucket;
     bucket.check_variables("AZURE_STORAGE_")?;
     bucket.check_token_file("AZURE_FEDERATED_TOKEN_FILE")?;
-    let connection = variables.get("AZURE_STORAGE_CONNECTION_STRING");
-    let field = |name: &str| {
-        let mut fields = connection?.split(';').filter_map(|it| it.split_once('='));
-        Some(fields.find(|it| it.0.trim().eq_ignore_ascii_case(name))?.1)
-    };
-    let in_cloud = field("AccountName").zip(field("EndpointSuffix"));
-    let in_cloud = in_cloud.map(|(account, suffix)| format!("https://{account}.blob.{suffix}"));
+    let field = |name| variables.connection_field(name);
+    let connection_endpoint = variables.connection_endpoint();
     // The variables of the `az` command, which `object_store` does not know.
     let others = [
         (Key::AccountName, variables.get("AZURE_STORAGE_ACCOUNT")),
@@ -96,7 +99,7 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
         (Key::AccountName, field("AccountName")),
         (Key::AccessKey, field("AccountKey")),
         (Key::SasKey, field("SharedAccessSignature")),
-        (Key::Endpoint, field("BlobEndpoint").or(in_cloud.as_deref())),
+        (Key::Endpoint, connection_endpoint.as_deref()),
         (Key::AccountName, url.option("account")),
         (Key::Endpoint, url.option("endpoint")),
     ];
@@ -108,13 +111,22 @@ pub(super) fn azure(bucket: &Bucket) -> Client {
     {
         builder = builder.with_config(key, value);
     }
-    if builder
-        .get_config_value(&Key::AccountName)
-        .is_none_or(|it| !is_name(&it))
-    {
-        return Err(bucket.invalid("set AZURE_STORAGE_ACCOUNT, or add ?account=NAME"));
+    // object_store always demands an account, but does not use it with an endpoint and a SAS.
+    let has = |key| builder.get_config_value(&key).is_some();
+    let uses_sas = has(Key::SasKey) && !has(Key::AccessKey);
+    let uses_endpoint = has(Key::Endpoint) && !variables.is_true(USE_EMULATOR);
+    if uses_sas && uses_endpoint && !has(Key::AccountName) {
+        builder = builder.with_account("unused");
     }
-    bucket.check_endpoint(builder.get_config_value(&Key::Endpoint))?;
+    let account = builder.get_config_value(&Key::AccountName);
+    let Some(account) = account.filter(|account| is_name(account)) else {
+        return Err(bucket.invalid("set AZURE_STORAGE_ACCOUNT, or add ?account=NAME"));
+    };
+    if let Some(text) = builder.get_config_value(&Key::Endpoint) {
+        let endpoint = bucket.check_endpoint(&text)?;
+        check_azure(url, variables, &endpoint, &account).map_err(|why| bucket.invalid(why))?;
+        builder = builder.with_config(Key::Endpoint, text.trim_end_matches('/'));
+    }
     let builder = builder.with_http_connector(Connector::default());
     let builder = builder.with_retry(RETRIES).with_container_name(&url.name);
     let tokens = bucket.tokens(|| Ok(Tokens::of(builder.clone().build()?.credentials())));
@@ -147,9 +159,9 @@ impl Bucket {
         checked.map_err(|error| self.invalid(format!("cannot read {variable}: {error}")))
     }
 
-    fn check_endpoint(&self, endpoint: Option<String>) -> Result<(), BackendError> {
-        if endpoint.is_none_or(|text| is_endpoint(self.endpoint.get_or_init(|| text))) {
-            return Ok(());
+    fn check_endpoint(&self, text: &str) -> Result<Endpoint, BackendError> {
+        if let Some(endpoint) = Endpoint::parse(self.endpoint.get_or_init(|| text.to_owned())) {
+            return Ok(endpoint);
         }
         Err(self.invalid(
             "the endpoint in an environment variable must be an http:// or https:// URL without \

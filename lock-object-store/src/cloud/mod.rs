@@ -5,6 +5,8 @@
 )]
 
 mod clients;
+mod conflicts;
+mod endpoint;
 mod http;
 #[cfg(test)]
 #[cfg(all(feature = "azure", feature = "gcs", feature = "s3"))]
@@ -26,6 +28,7 @@ use object_store::path::Path;
 use tokio::sync::OnceCell;
 
 use crate::folder::Folder;
+use endpoint::Endpoint;
 pub(crate) use variables::Variables;
 
 type NewClient = fn(&Bucket) -> Result<Arc<dyn ObjectStore>, BackendError>;
@@ -71,7 +74,10 @@ impl Bucket {
                 )));
             }
         }
-        if url.option("endpoint").is_some_and(|it| !is_endpoint(it)) {
+        if url
+            .option("endpoint")
+            .is_some_and(|text| Endpoint::parse(text).is_none())
+        {
             return Err(invalid_url(
                 "endpoint must be an http:// or https:// URL without credentials and options",
             ));
@@ -103,13 +109,6 @@ impl Bucket {
 fn is_name(text: &str) -> bool {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(is_allowed)
-}
-
-/// object_store panics on an address that it cannot parse.
-fn is_endpoint(text: &str) -> bool {
-    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.~:/[]".contains(c);
-    let is_http = text.starts_with("http://") || text.starts_with("https://");
-    is_http && text.chars().all(is_allowed) && reqwest::Url::parse(text).is_ok()
 }
 
 impl fmt::Display for Bucket {

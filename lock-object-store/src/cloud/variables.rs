@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+pub(super) const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
+
 /// Variables that are not empty, without spaces around their values. `Debug` prints none.
 #[derive(Clone)]
 pub(crate) struct Variables(BTreeMap<String, String>);
@@ -28,6 +30,29 @@ impl Variables {
 
     pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
+    }
+
+    /// Whether object_store reads the variable as `true`.
+    pub(super) fn is_true(&self, name: &str) -> bool {
+        let value = self.get(name).map(str::to_ascii_lowercase);
+        matches!(value.as_deref(), Some("1" | "true" | "on" | "yes" | "y"))
+    }
+
+    /// A field of Azure's connection string.
+    pub(super) fn connection_field(&self, name: &str) -> Option<&str> {
+        let fields = self.get(CONNECTION_STRING)?.split(';');
+        let mut fields = fields.filter_map(|field| field.split_once('='));
+        fields.find_map(|(key, value)| key.trim().eq_ignore_ascii_case(name).then_some(value))
+    }
+
+    /// The endpoint that Azure's connection string selects.
+    pub(super) fn connection_endpoint(&self) -> Option<String> {
+        if let Some(endpoint) = self.connection_field("BlobEndpoint") {
+            return Some(endpoint.to_owned());
+        }
+        let account = self.connection_field("AccountName")?;
+        let suffix = self.connection_field("EndpointSuffix")?;
+        Some(format!("https://{account}.blob.{suffix}"))
     }
 
     /// The name of a variable that begins with `prefix` and cannot be sent in a header, which would

@@ -10,7 +10,9 @@
 )]
 
 mod conformance;
+mod endpoints;
 mod files;
+mod mock;
 mod requests;
 mod servers;
 mod support;

@@ -71,7 +71,12 @@ async fn azure_takes_a_connection_string_or_a_signature() {
     };
     let endpoint = url.split_once("?endpoint=").unwrap().1;
     let text = format!("AccountName=test;AccountKey=ZHVtbXk=;BlobEndpoint={endpoint};");
+    let signed = format!("BlobEndpoint={endpoint}/;SharedAccessSignature={SAS}");
     for (url, variable) in [
+        (
+            url.split_once('?').unwrap().0.to_owned(),
+            ("AZURE_STORAGE_CONNECTION_STRING", &*signed),
+        ),
         (url.clone(), ("AZURE_STORAGE_CONNECTION_STRING", &*text)),
         (
             url.clone() + "&account=test",

@@ -1,13 +1,10 @@
 //! URLs and variables, and servers that do not keep the rules.
 
-use std::sync::{Arc, Mutex};
-
 use lock_core::{BackendError, BackendErrorKind};
 use lock_object_store::ObjectStoreBackend;
 use lock_testkit::server::Port;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
 
+use crate::mock::{self, ACCEPTED, UNMET, check_conditions};
 use crate::patient;
 use crate::server::KEYS;
 
@@ -51,32 +48,10 @@ async fn refusal(
 async fn connect_to_mock(
     scheme: &str,
     variables: &[(&str, &str)],
-    mut answer: impl FnMut(&str) -> &'static str + Send + 'static,
+    answer: impl FnMut(&str) -> &'static str + Send + 'static,
 ) -> (Result<ObjectStoreBackend, BackendError>, String) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!(
-        "{scheme}://locks?endpoint=http://{}",
-        listener.local_addr().unwrap()
-    );
-    let received = Arc::new(Mutex::new(String::new()));
-    let log = Arc::clone(&received);
-    tokio::runtime::Handle::current().spawn(async move {
-        while let Ok((mut client, _)) = listener.accept().await {
-            // A probe has 16 characters.
-            let mut request = String::new();
-            while request
-                .split_once("\r\n\r\n")
-                .is_none_or(|it| it.0.starts_with("PUT") && it.1.len() < 16)
-            {
-                let Ok(byte) = client.read_u8().await else {
-                    break;
-                };
-                request.push(byte.into());
-            }
-            log.lock().unwrap().push_str(&request);
-            let _ = client.write_all(answer(&request).as_bytes()).await;
-        }
-    });
+    let (endpoint, received) = mock::start(answer).await;
+    let url = format!("{scheme}://locks?endpoint={endpoint}");
     let all = KEYS
         .into_iter()
         .chain([("GOOGLE_BEARER_TOKEN", "dummy-token")]);
@@ -86,9 +61,6 @@ async fn connect_to_mock(
     let received = received.lock().unwrap().clone();
     (result, received)
 }
-
-const ACCEPTED: &str = "HTTP/1.1 200 OK\r\nETag: \"1\"\r\nx-goog-generation: 2\r\n\
-    Content-Length: 0\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn a_server_that_ignores_conditions_is_refused() {
@@ -145,8 +117,6 @@ async fn an_unusable_variable_is_refused_before_anything_is_sent() {
         assert_eq!(received, "");
     }
 }
-
-const UNMET: &str = "HTTP/1.1 412 Precondition Failed\r\nConnection: close\r\n\r\n";
 
 #[tokio::test]
 async fn a_server_that_refuses_a_condition_that_holds_is_refused() {
@@ -234,4 +204,37 @@ fn no_error_of_a_damaged_url_has_its_secret() {
 fn a_builder_does_not_show_the_secret_in_an_endpoint() {
     let builder = ObjectStoreBackend::builder("s3://b?endpoint=http://id:hunter2@127.0.0.1");
     assert!(!format!("{builder:?}").contains("hunter2"));
+}
+
+#[tokio::test]
+async fn each_write_to_gcs_forbids_caching() {
+    for scheme in ["gs", "s3", "az"] {
+        let (result, received) = connect_to_mock(scheme, &[], check_conditions).await;
+        result.unwrap();
+        let writes = received.matches("PUT /").count();
+        let uncached = received.matches("cache-control: no-store").count();
+        assert_eq!(
+            uncached,
+            if scheme == "gs" { writes } else { 0 },
+            "{received}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn an_endpoint_may_end_with_a_slash() {
+    for scheme in ["s3", "gs", "az"] {
+        let (endpoint, received) = mock::start(check_conditions).await;
+        let url = format!("{scheme}://locks?endpoint={endpoint}/test/");
+        let variables = KEYS
+            .into_iter()
+            .chain([("GOOGLE_BEARER_TOKEN", "dummy-token")]);
+        ObjectStoreBackend::builder(url)
+            .with_variables(variables)
+            .connect()
+            .await
+            .unwrap();
+        let received = received.lock().unwrap();
+        assert!(received.starts_with("PUT /test/locks/"), "{received}");
+    }
 }
