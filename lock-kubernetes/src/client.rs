@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
+use http::header::AUTHORIZATION;
 use http::{Response, StatusCode};
 use kube::client::AuthError;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
@@ -23,6 +24,7 @@ use tokio::time::timeout;
 use crate::api::{Answer, Api, Body, Call, cause};
 use crate::backend::{boxed, checked_namespace};
 use crate::proxy::is_exempt;
+use crate::token_file::TokenFile;
 use crate::turns::Turns;
 
 /// How long a credential plugin may take.
@@ -38,6 +40,7 @@ pub(crate) struct Cluster {
 
 pub(crate) struct Connection {
     client: Client,
+    token_file: Option<TokenFile>,
     namespace: String,
     server: String,
 }
@@ -113,9 +116,12 @@ impl Cluster {
         if has_token && config.cluster_url.scheme_str() == Some("http") && !is_local(&host) {
             plaintext_password::warn(std::slice::from_ref(&host), "use an https:// server");
         }
+        let token_file = TokenFile::take_from(&mut config.auth_info)
+            .map_err(|error| self.unusable("cannot read tokenFile", &error))?;
         let client = Client::try_from(config);
         Ok(Connection {
             client: client.map_err(|error| self.cannot_log_in(&error))?,
+            token_file,
             namespace,
             server: format!("{host}:{port}"),
         })
@@ -214,7 +220,10 @@ impl Connect for Cluster {
 
 impl Connection {
     async fn send(&self, call: Call) -> Result<Response<Body>, BackendError> {
-        let request = call.into_request(&self.namespace)?;
+        let mut request = call.into_request(&self.namespace)?;
+        if let Some(file) = &self.token_file {
+            request.headers_mut().insert(AUTHORIZATION, file.header());
+        }
         boxed(self.client.send(request.map(Into::into)).await)
     }
 }

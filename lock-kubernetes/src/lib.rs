@@ -10,6 +10,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the kube client for them |
+//! | `token_file.rs` | a bearer token from a file that may be rotated |
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
 //! | `diagnosis.rs` | checks the namespace and the permissions |
@@ -28,6 +29,8 @@ mod lease;
 #[cfg(feature = "client")]
 mod proxy;
 mod store;
+#[cfg(feature = "client")]
+mod token_file;
 mod turns;
 mod watch;
 
