@@ -15,7 +15,8 @@ use crate::store::Leases;
 ///
 /// The credentials come from the kubeconfig file or the service account, so
 /// `Connector::with_credentials` has no effect. A kubeconfig file with `insecure-skip-tls-verify`
-/// is rejected.
+/// is rejected. A missing file in the list `KUBECONFIG` is skipped, unless the backend has already
+/// used it.
 ///
 /// This builder needs fencelock's feature `kubernetes-client`, which depends on kube 4 and selects
 /// the `latest` Kubernetes version of k8s-openapi 0.28. If your application selects another
@@ -109,6 +110,7 @@ impl KubernetesBackendBuilder {
             namespace: namespace.map(checked_namespace).transpose()?,
             context: url.option("context").map(str::to_owned),
             kubeconfig: url.option("kubeconfig").map(str::to_owned),
+            seen_files: Arc::default(),
         };
         let address = Some(cluster.to_string());
         let leases = Leases::new(Arc::new(OwnClient::new(cluster)?), address);

@@ -1,10 +1,11 @@
 //! The kube client for a URL. It runs on the library's thread.
 
+use std::collections::BTreeSet;
 use std::error::Error;
 use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -13,7 +14,7 @@ use http::{Response, StatusCode};
 use kube::client::AuthError;
 use kube::config::{KubeConfigOptions, Kubeconfig, KubeconfigError};
 use kube::{Client, Config};
-use lock_core::backend::kit::{Connect, LoginPauses, Reconnecting};
+use lock_core::backend::kit::{Connect, LoginPauses, Reconnecting, lock};
 use lock_core::backend::plaintext_password::{self, is_local};
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, SharedRuntime};
 use lock_record::kit::{REQUEST_LIMIT, check_file_size, send_over};
@@ -36,6 +37,8 @@ pub(crate) struct Cluster {
     pub(crate) namespace: Option<String>,
     pub(crate) context: Option<String>,
     pub(crate) kubeconfig: Option<String>,
+    /// The files in `KUBECONFIG` that this client has found so far.
+    pub(crate) seen_files: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
 pub(crate) struct Connection {
@@ -72,22 +75,42 @@ impl Cluster {
             check_file_size(path)
                 .map_err(|error| self.unusable(&format!("cannot read {what}"), &error))
         };
-        let listed = std::env::var_os("KUBECONFIG").filter(|list| !list.is_empty());
-        let paths = match (&self.kubeconfig, listed) {
-            (Some(path), _) => vec![PathBuf::from(path)],
-            (None, Some(list)) => std::env::split_paths(&list).collect(),
-            (None, None) => Vec::from_iter(default_kubeconfig()),
-        };
-        for path in paths {
+        let mut file = Kubeconfig::default();
+        for path in self.kubeconfig_paths()? {
             check("the kubeconfig file", &path)?;
+            let merged = Kubeconfig::read_from(path).and_then(|next| file.merge(next));
+            file = merged.map_err(|error| self.unreadable(&error))?;
         }
-        let file = self.kubeconfig.as_ref();
-        let file = file.map_or_else(Kubeconfig::read, Kubeconfig::read_from);
-        let file = file.map_err(|error| self.unreadable(&error))?;
         for (field, path) in named_files(&file) {
             check(field, Path::new(path))?;
         }
         Ok(file)
+    }
+
+    /// Skips the missing files in `KUBECONFIG`, as client-go does. A file that has disappeared is
+    /// not skipped, because the next one could move held locks to another cluster.
+    fn kubeconfig_paths(&self) -> Result<Vec<PathBuf>, BackendError> {
+        if let Some(path) = &self.kubeconfig {
+            return Ok(vec![path.into()]);
+        }
+        let list = std::env::var_os("KUBECONFIG").unwrap_or_default();
+        let mut paths = Vec::from_iter(std::env::split_paths(&list));
+        paths.retain(|path| !path.as_os_str().is_empty());
+        if paths.is_empty() {
+            let no_home = || self.unreadable(&KubeconfigError::FindPath);
+            return Ok(vec![default_kubeconfig().ok_or_else(no_home)?]);
+        }
+        let mut seen = lock(&self.seen_files);
+        paths.retain(|path| seen.contains(path) || path.try_exists().unwrap_or(true));
+        seen.extend(paths.iter().cloned());
+        if paths.is_empty() {
+            // The value is not quoted: it may be the content of a file, with its secrets.
+            return Err(BackendError::permanent(format!(
+                "cannot connect to {self}: cannot read the kubeconfig file: none of the files in \
+                 KUBECONFIG exists"
+            )));
+        }
+        Ok(paths)
     }
 
     /// Blocks: it reads files, and may run a credential plugin.

@@ -13,6 +13,7 @@ mod client_go;
 mod common;
 mod conformance;
 mod files;
+mod kubeconfig;
 mod leases;
 mod limits;
 mod rights;
