@@ -27,6 +27,7 @@ pub(crate) fn failed(
         text,
         code,
         is_permanent,
+        ..
     } = cause(error);
     let (kind, advice) = match error {
         // S3 does not say which permission or which condition of a policy is not met.
@@ -90,6 +91,11 @@ fn write_protection(code: &str) -> Option<(BackendErrorKind, &'static str)> {
     }
 }
 
+/// Whether the server has responded with status 429.
+pub(crate) fn is_throttled(error: &Error) -> bool {
+    cause(error).is_throttled
+}
+
 /// Whether the server has closed the request's connection without a response.
 pub(crate) fn is_reset(error: &Error) -> bool {
     successors(error.source(), |&error| error.source())
@@ -108,6 +114,7 @@ struct Cause {
     code: String,
     /// Whether the server has rejected the request permanently.
     is_permanent: bool,
+    is_throttled: bool,
 }
 
 /// The cause of `error`.
@@ -124,6 +131,7 @@ fn cause(error: &Error) -> Cause {
             text,
             code: String::new(),
             is_permanent,
+            is_throttled: false,
         };
     };
     let (status, body) = answer.split_once(':').unwrap_or((answer, ""));
@@ -135,5 +143,6 @@ fn cause(error: &Error) -> Cause {
         text: format!("the server returned {status}{suffix}"),
         code: code.unwrap_or_default().to_owned(),
         is_permanent: is_bad_request || status.starts_with("501"),
+        is_throttled: status.starts_with("429"),
     }
 }

@@ -11,12 +11,12 @@ use lock_record::{Stamp, Stored, WriteOutcome};
 use object_store::path::Path;
 use object_store::{
     Attribute, Attributes, Error, ObjectMeta, ObjectStore, ObjectStoreExt as _, PutMode,
-    PutOptions, PutPayload, UpdateVersion,
+    PutOptions, PutPayload, PutResult, UpdateVersion,
 };
 use tokio::sync::Semaphore;
 
 use crate::copies::Copies;
-use crate::error::{Effect, failed, is_reset, is_write_protected};
+use crate::error::{Effect, failed, is_reset, is_throttled, is_write_protected};
 
 /// Clients spread their probes over this many objects, because GCS allows one write a second to
 /// each.
@@ -29,10 +29,8 @@ const MISSING: &str = "_missing";
 /// A larger object is not a record, and is not downloaded.
 const MAX_RECORD_BYTES: u64 = 4 << 20;
 
-/// MinIO resets a connection after it has rejected a write, and the next write may already be in
-/// flight. `object_store` does not retry that write, so we do: lock-record tolerates duplicate
-/// copies.
-const REPEATS_AFTER_RESET: u8 = 3;
+/// How often [`Folder::send`] retries a write that object_store has given up.
+const MAX_RETRIES: u8 = 3;
 
 pub(crate) struct Folder {
     store: Arc<dyn ObjectStore>,
@@ -103,7 +101,7 @@ impl Folder {
             return Err(BackendError::new(kind, format!("{}: {why}", self.place)));
         }
         // The valid write comes last. GCS and R2 throttle an object for a second after each change,
-        // and the retries of the other writes do not last for two such seconds.
+        // which would delay the other writes again.
         self.change(&probe, version).await
     }
 
@@ -160,12 +158,9 @@ impl Folder {
     /// object_store does not expose the server's time, so this reads the timestamp of a new write.
     pub(crate) async fn now(&self) -> Result<Option<Stamp>, BackendError> {
         let path = self.any_probe();
-        let options = self.put_options(PutMode::Overwrite);
-        match self
-            .store
-            .put_opts(&path, random_text().into(), options)
-            .await
-        {
+        let options = PutMode::Overwrite.into();
+        let (response, _) = self.send(&path, random_text(), options, Effect::None).await;
+        match response {
             Ok(_) => {}
             // A bucket policy can require a condition on each write.
             Err(Error::PermissionDenied { .. }) => {
@@ -257,22 +252,15 @@ impl Folder {
     ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let is_swap = matches!(mode, PutMode::Update(_));
         let copies = Copies::default();
-        let mut options = self.put_options(mode);
+        let mut options = PutOptions::from(mode);
         options.extensions.insert(copies.clone());
-        let (payload, mut repeats) = (PutPayload::from(text), 0..REPEATS_AFTER_RESET);
-        let answer = loop {
-            let put = self.store.put_opts(path, payload.clone(), options.clone());
-            match put.await {
-                Err(error) if is_reset(&error) && repeats.next().is_some() => {}
-                answer => break answer,
-            }
-        };
+        let (response, is_retried) = self.send(path, text, options, effect).await;
         let rejection = if copies.is_single() {
             WriteOutcome::Rejected
         } else {
             WriteOutcome::InDoubt
         };
-        match answer {
+        match response {
             Ok(written) => Ok(WriteOutcome::Applied(written.into())),
             Err(error @ (Error::AlreadyExists { .. } | Error::Precondition { .. }))
                 if !is_write_protected(&error) =>
@@ -280,14 +268,34 @@ impl Folder {
                 Ok(rejection)
             }
             Err(Error::NotFound { .. }) if is_swap => Ok(rejection),
-            Err(error) => Err(failed(&self.place, &error, effect, repeats.start > 0)),
+            Err(error) => Err(failed(&self.place, &error, effect, is_retried)),
         }
     }
 
-    fn put_options(&self, mode: PutMode) -> PutOptions {
-        let mut options = PutOptions::from(mode);
+    /// Sends a write, and also returns whether it has retried it. It retries in two cases:
+    ///
+    /// - MinIO resets a connection after it has rejected a write, and the next write may already be
+    ///   in flight. lock-record tolerates duplicate copies.
+    /// - Clients that choose the same probe keep it throttled for a second each.
+    async fn send(
+        &self,
+        path: &Path,
+        text: String,
+        mut options: PutOptions,
+        effect: Effect,
+    ) -> (Result<PutResult, Error>, bool) {
         options.attributes = self.attributes.clone();
-        options
+        let payload = PutPayload::from(text);
+        let is_probe = effect == Effect::None;
+        let may_retry = |error: &Error| is_reset(error) || (is_probe && is_throttled(error));
+        let mut retries = 0..MAX_RETRIES;
+        loop {
+            let put = self.store.put_opts(path, payload.clone(), options.clone());
+            match put.await {
+                Err(error) if may_retry(&error) && retries.next().is_some() => {}
+                response => return (response, retries.start > 0),
+            }
+        }
     }
 
     fn not_applied(&self, error: &Error) -> BackendError {

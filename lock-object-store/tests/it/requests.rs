@@ -219,7 +219,7 @@ async fn a_refused_write_is_unknown_if_an_earlier_copy_may_still_arrive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn connecting_to_a_new_folder_works_with_one_write_per_second() {
+async fn no_probe_in_a_new_folder_waits_twice_for_the_write_limit() {
     for _ in 0..20 {
         let mut link = Link {
             is_throttled: true,
@@ -227,7 +227,11 @@ async fn connecting_to_a_new_folder_works_with_one_write_per_second() {
         };
         // The ten retries last 1 to 1.5 s, like those of the client for a URL.
         link.retries.backoff.max_backoff = SECOND * 15 / 100;
-        assert!(link.locks().await.lock("k").try_acquire().await.is_ok());
+        link.locks().await;
+        let mut copies = link.copies.lock().unwrap();
+        // Reads have no text.
+        copies.remove("");
+        assert!(copies.values().all(|&count| count <= 11), "{copies:?}");
     }
 }
 
@@ -259,4 +263,16 @@ async fn a_waiter_and_a_holder_survive_a_short_lease_on_the_blob() {
     *link.statuses.lock().unwrap() = vec![412; 3];
     tokio::time::sleep(60 * SECOND).await;
     assert_eq!(guard.release().await.unwrap(), Released::Released);
+}
+
+/// Replicas that start together can choose the same probe, and keep it throttled.
+#[tokio::test(start_paused = true)]
+async fn connecting_survives_a_probe_that_is_throttled_beyond_the_retries() {
+    let mut link = Link {
+        is_throttled: true,
+        ..Link::default()
+    };
+    link.retries.backoff.max_backoff = SECOND * 15 / 100;
+    link.retries.max_retries = 4;
+    assert!(link.locks().await.lock("k").try_acquire().await.is_ok());
 }
