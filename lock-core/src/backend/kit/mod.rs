@@ -61,7 +61,7 @@ pub use self::resolver::Resolver;
 pub use self::subscribers::{Subscribers, Subscription};
 pub use self::timeouts::explain_timeout;
 pub use self::url::{HostPort, UrlParts, invalid_url};
-pub use self::warnings::warn;
+pub use self::warnings::{__warn_recurring, warn};
 pub use crate::types::quoted::Quoted;
 
 // The stores of this repository tune their connections with these parts. A new store needs none of
