@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey, MAX_KEY_BYTES};
-use lock_record::{Draft, REQUEST_LIMIT, Stamp, Stored, WriteOutcome};
+use lock_record::{BatchOutcome, Draft, REQUEST_LIMIT, Stamp, Stored, WriteOutcome};
 use mongodb::bson::{Bson, DateTime, Document, doc};
 use mongodb::options::ReadConcern;
 
@@ -55,7 +55,7 @@ pub(crate) fn statement(
 pub(crate) async fn write(
     server: &Server,
     statements: Vec<Document>,
-) -> Result<Vec<Result<WriteOutcome<()>, BackendError>>, BackendError> {
+) -> Result<Vec<Result<BatchOutcome<()>, BackendError>>, BackendError> {
     let count = statements.len();
     let command = doc! {
         "update": &server.url().collection,
@@ -73,19 +73,16 @@ pub(crate) async fn write(
 fn outcomes(
     answer: &Document,
     count: usize,
-) -> Result<Vec<Result<WriteOutcome<()>, BackendError>>, BackendError> {
+) -> Result<Vec<Result<BatchOutcome<()>, BackendError>>, BackendError> {
     let applied = answer.get_i32("n").map_err(|_| strange_answer())?;
+    let applied = usize::try_from(applied).map_err(|_| strange_answer())?;
     let errors = answer.get_array("writeErrors").into_iter().flatten();
     let errors = errors.map(|error| (number(error, "index"), number(error, "code")));
     let errors: HashMap<_, _> = errors.collect();
-    let without_error = match usize::try_from(applied) {
-        Ok(0) => WriteOutcome::Rejected,
-        Ok(applied) if applied == count.saturating_sub(errors.len()) => WriteOutcome::Applied(()),
-        _ => WriteOutcome::InDoubt,
-    };
+    let without_error = BatchOutcome::counted(applied, count.saturating_sub(errors.len()), ());
     let result = |index| match errors.get(&index) {
-        None => Ok(without_error),
-        Some(&DUPLICATE_KEY) => Ok(WriteOutcome::Rejected),
+        None => Ok(without_error.clone()),
+        Some(&DUPLICATE_KEY) => Ok(WriteOutcome::Rejected.into()),
         Some(&code) => Err(from_code(code)),
     };
     Ok((0..).take(count).map(result).collect())
@@ -200,7 +197,7 @@ mod tests {
             let duplicate = doc! { "index": 1, "code": DUPLICATE_KEY };
             let response = doc! { "n": applied, "writeErrors": [duplicate] };
             let outcomes = outcomes(&response, 3).unwrap().into_iter();
-            let outcomes = Vec::from_iter(outcomes.map(Result::unwrap));
+            let outcomes = Vec::from_iter(outcomes.map(|result| result.unwrap().outcome));
             assert_eq!(outcomes, [expected, Rejected, expected]);
         }
     }

@@ -11,7 +11,9 @@ use async_trait::async_trait;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Batches, explain_timeout};
 use lock_core::backend::{BackendError, Capabilities, LockKey, Wakeups};
-use lock_record::{Draft, FeedWakeups, RecordStore, Stamp, Stored, WriteOutcome, random_version};
+use lock_record::{
+    BatchOutcome, Draft, FeedWakeups, RecordStore, Stamp, Stored, WriteOutcome, random_version,
+};
 use mongodb::bson::Document;
 use tokio::sync::OnceCell;
 
@@ -36,7 +38,7 @@ pub(crate) struct Store {
     /// Set once the collection has passed its check.
     checked: OnceCell<()>,
     reads: Batches<(), LockKey, Option<Stored<i64>>>,
-    writes: Batches<(), Document, WriteOutcome<()>>,
+    writes: Batches<(), Document, BatchOutcome<()>>,
 }
 
 impl Store {
@@ -93,7 +95,7 @@ async fn write_batch(
     server: Server,
     (): (),
     statements: Vec<Document>,
-) -> Vec<Result<WriteOutcome<()>, BackendError>> {
+) -> Vec<Result<BatchOutcome<()>, BackendError>> {
     let count = statements.len();
     let results = documents::write(&server, statements).await;
     results.unwrap_or_else(|error| vec![Err(error); count])
@@ -131,6 +133,15 @@ impl RecordStore for Store {
         expected: Option<&i64>,
         draft: Draft<'_>,
     ) -> Result<WriteOutcome<i64>, BackendError> {
+        Ok(self.__write_batched(key, expected, draft).await?.outcome)
+    }
+
+    async fn __write_batched(
+        &self,
+        key: &LockKey,
+        expected: Option<&i64>,
+        draft: Draft<'_>,
+    ) -> Result<BatchOutcome<i64>, BackendError> {
         let version = random_version()?.cast_signed();
         let statement = documents::statement(key, expected.copied(), version, draft);
         let outcome = self.when_ready(async {
@@ -141,11 +152,7 @@ impl RecordStore for Store {
             let answer = self.writes.join((), statement, &self.server, write_batch);
             answer.ok_or_else(no_runtime)?.await
         });
-        Ok(match outcome.await? {
-            WriteOutcome::Applied(()) => WriteOutcome::Applied(version),
-            WriteOutcome::Rejected => WriteOutcome::Rejected,
-            _ => WriteOutcome::InDoubt,
-        })
+        Ok(outcome.await?.with_version(version))
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Batches, boxed};
 use lock_core::backend::{BackendError, Capabilities, LockKey, SharedRuntime};
-use lock_record::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
+use lock_record::{BatchOutcome, Draft, RecordStore, Stamp, Stored, WriteOutcome};
 
 use crate::diagnosis::diagnose;
 use crate::table::{Table, Version, Write};
@@ -27,7 +27,7 @@ pub(crate) struct Rows {
     runtime: SharedRuntime,
     reads: Batches<(), LockKey, Option<Stored<Version>>>,
     /// Grouped by whether they create a row.
-    writes: Batches<bool, Write, WriteOutcome<Version>>,
+    writes: Batches<bool, Write, BatchOutcome<Version>>,
 }
 
 impl Rows {
@@ -40,7 +40,7 @@ impl Rows {
         }
     }
 
-    async fn send(&self, write: Write) -> Result<WriteOutcome<Version>, BackendError> {
+    async fn send(&self, write: Write) -> Result<BatchOutcome<Version>, BackendError> {
         let (pending, creates) = (self.writes.begin(), write.expected.is_none());
         let bytes = write
             .key
@@ -68,7 +68,7 @@ async fn write_batch(
     table: Table,
     _creates: bool,
     writes: Vec<Write>,
-) -> Vec<Result<WriteOutcome<Version>, BackendError>> {
+) -> Vec<Result<BatchOutcome<Version>, BackendError>> {
     vec![table.write(&writes).await; writes.len()]
 }
 
@@ -117,6 +117,15 @@ impl RecordStore for Rows {
         expected: Option<&Version>,
         draft: Draft<'_>,
     ) -> Result<WriteOutcome<Version>, BackendError> {
+        Ok(self.__write_batched(key, expected, draft).await?.outcome)
+    }
+
+    async fn __write_batched(
+        &self,
+        key: &LockKey,
+        expected: Option<&Version>,
+        draft: Draft<'_>,
+    ) -> Result<BatchOutcome<Version>, BackendError> {
         let write = Write {
             key: key.clone(),
             record: draft.text.to_owned(),
@@ -124,8 +133,8 @@ impl RecordStore for Rows {
             expected: expected.map(|it| it.number),
         };
         let is_held = !write.lasts.is_zero();
-        let mut outcome = self.send(write).await?;
-        if let WriteOutcome::Applied(version) = &mut outcome {
+        let mut batch = self.send(write).await?;
+        if let WriteOutcome::Applied(version) = &mut batch.outcome {
             // A waiter can enter the queue at any time while the lock is held.
             version.is_reserved |= is_held;
         }
@@ -135,7 +144,7 @@ impl RecordStore for Rows {
                 .handle()
                 .spawn(boxed(async move { table.clean().await }));
         }
-        Ok(outcome)
+        Ok(batch)
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use lock_core::backend::kit::Reconnecting;
 use lock_core::backend::{BackendError, LockKey};
-use lock_record::{Stamp, Stored, WriteOutcome, random_version};
+use lock_record::{BatchOutcome, Stamp, Stored, WriteOutcome, random_version};
 
 use crate::error::Failure;
 use crate::pool::{Server, query};
@@ -217,7 +217,7 @@ impl Table {
     pub(crate) async fn write(
         &self,
         writes: &[Write],
-    ) -> Result<WriteOutcome<Version>, BackendError> {
+    ) -> Result<BatchOutcome<Version>, BackendError> {
         // MySQL cannot return a version that it has chosen.
         let version = random_version()?;
         let text = if writes.iter().all(|write| write.expected.is_none()) {
@@ -226,18 +226,15 @@ impl Table {
             self.update(writes, version)
         };
         let reply = match self.query(text).await {
-            Err(failure) if failure.is_lost_race() => return Ok(WriteOutcome::Rejected),
+            Err(failure) if failure.is_lost_race() => return Ok(WriteOutcome::Rejected.into()),
             reply => reply?,
         };
         let version = Version {
             number: version,
             is_reserved: reply.insert_id != 0,
         };
-        Ok(match usize::try_from(reply.changed) {
-            Ok(0) => WriteOutcome::Rejected,
-            Ok(changed) if changed == writes.len() => WriteOutcome::Applied(version),
-            _ => WriteOutcome::InDoubt,
-        })
+        let applied = usize::try_from(reply.changed).unwrap_or(usize::MAX);
+        Ok(BatchOutcome::counted(applied, writes.len(), version))
     }
 
     fn insert(&self, writes: &[Write], version: u64) -> String {

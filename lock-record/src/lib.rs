@@ -32,6 +32,8 @@
 //! | `adapter/view.rs` | decides when an entry has expired |
 //! | `adapter/clock.rs` | samples of the store's clock |
 //! | `adapter/cache.rs` | the last view of each key |
+//! | `adapter/doubt.rs` | reports a release that may have come after a loss |
+//! | `tally.rs` | finds the rejected writes of a partly applied batch |
 //! | `renewals.rs` | a batch of renewals, as single requests |
 //! | `detached.rs` | requests that outlive their callers |
 //! | `feed.rs` | wake-ups from a stream of changes |
@@ -49,6 +51,7 @@ pub mod kit;
 mod renewals;
 pub mod rules;
 mod store;
+mod tally;
 
 use lock_core::backend::{BackendError, BackendErrorKind};
 
@@ -61,6 +64,8 @@ pub use kit::{REQUEST_LIMIT, REQUESTS_AT_ONCE, hashed_name, send_over};
 pub use lock_core;
 pub use renewals::renew_each;
 pub use store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
+#[doc(hidden)]
+pub use tally::BatchOutcome;
 
 /// Returns 64 random bits to use as the version of a record, in a store that does not version
 /// records itself. With random versions, a key never has the same version twice, not even after its

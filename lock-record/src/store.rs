@@ -9,6 +9,8 @@ use lock_core::Holder;
 use lock_core::backend::force::Finding;
 use lock_core::backend::{BackendError, BackendErrorKind, Capabilities, LockKey, Wakeups};
 
+use crate::tally::BatchOutcome;
+
 /// A store that keeps one record for each key, and replaces a record only if it is unchanged since
 /// the writer read it (compare-and-swap). [`RecordBackend`](crate::RecordBackend) builds a complete
 /// lock backend on it.
@@ -69,6 +71,18 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     ) -> Result<WriteOutcome<Self::Version>, BackendError> {
         let version = self.write(key, expected, draft).await?;
         Ok(version.map_or(WriteOutcome::InDoubt, WriteOutcome::Applied))
+    }
+
+    /// Replaces `write_with_outcome` in a store whose server only counts the applied writes of a
+    /// batch.
+    #[doc(hidden)]
+    async fn __write_batched(
+        &self,
+        key: &LockKey,
+        expected: Option<&Self::Version>,
+        draft: Draft<'_>,
+    ) -> Result<BatchOutcome<Self::Version>, BackendError> {
+        Ok(self.write_with_outcome(key, expected, draft).await?.into())
     }
 
     /// Returns a timestamp that the store generates during this call, by the clock of

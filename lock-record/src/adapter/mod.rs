@@ -2,6 +2,7 @@
 
 mod cache;
 mod clock;
+mod doubt;
 mod steps;
 mod swap;
 mod view;

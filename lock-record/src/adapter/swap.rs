@@ -6,16 +6,18 @@ use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::kit::{lock, warn};
+use lock_core::backend::kit::lock;
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment, Owner};
 use tokio::time::sleep;
 
 use super::RecordBackend;
 use super::clock::{SAMPLE_LASTS, Span};
+use super::doubt::DoubtfulRelease;
 use super::view::{OwnWrite, View};
 use crate::format::{Notes, Record, StoredEntry, WRITES_KEPT, conflict, millis_rounded_up};
 use crate::rules::{LockState, Now, Step, stranger};
 use crate::store::{Draft, ForeignWrite, RecordStore, Stamp, Stored, WriteOutcome};
+use crate::tally::{BatchOutcome, Tally};
 use crate::{not_applied, random_id};
 
 /// A request fails after this many rejected writes.
@@ -47,6 +49,7 @@ struct Rejection {
     write: OwnWrite,
     /// Whether the store knows that it has applied no copy of the write.
     is_certain: bool,
+    tally: Option<Tally>,
 }
 
 impl<S: RecordStore> RecordBackend<S> {
@@ -79,6 +82,8 @@ impl<S: RecordStore> RecordBackend<S> {
         // The ID of the last write before ours, while a copy of ours may have been applied.
         let mut doubted_base = None;
         let mut removed = HashSet::new();
+        // The tally of our last write, if its batch was partly applied.
+        let mut tally: Option<Tally> = None;
         while lost < MAX_ROUNDS {
             let is_guess = guess.is_some();
             let view = match guess.take() {
@@ -86,6 +91,13 @@ impl<S: RecordStore> RecordBackend<S> {
                 None => self.read(key, &refused.writes).await?,
             };
             let ids = &view.record.writes;
+            let is_last_applied = refused
+                .writes
+                .last()
+                .is_some_and(|own| ids.contains(&own.id));
+            if is_last_applied && let Some(tally) = tally.take() {
+                tally.confirm();
+            }
             if let Some(index) = refused.writes.iter().position(|own| ids.contains(&own.id)) {
                 return Ok(refused.answers.swap_remove(index));
             }
@@ -96,12 +108,14 @@ impl<S: RecordStore> RecordBackend<S> {
             let may_be_applied = doubted_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
             match purpose {
-                Purpose::Force if may_be_applied => break,
+                Purpose::Force if may_be_applied && !is_rejected(tally.take()).await => break,
                 // With fewer IDs, none was pushed out: the record was deleted and the lock lost.
                 Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => {
-                    return Err(self.release_in_doubt());
+                    let doubt = DoubtfulRelease::new(self.store.address());
+                    doubt.resolve(is_rejected(tally.take()).await)?;
                 }
-                _ => {}
+                // The other writers of the batch must not wait for our next round.
+                _ => drop(tally.take()),
             }
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
             let is_own = match purpose {
@@ -162,6 +176,7 @@ impl<S: RecordStore> RecordBackend<S> {
             };
             refused.writes.push(rejection.write);
             refused.answers.push(step.answer);
+            tally = rejection.tally;
             // A definite rejection says nothing about an earlier write against the same version. A
             // late copy of that write may have caused the rejection.
             let is_in_doubt = !rejection.is_certain || doubted_base.as_ref() == ids.first();
@@ -178,20 +193,6 @@ impl<S: RecordStore> RecordBackend<S> {
             "cannot update the lock's record, because other clients kept changing it concurrently: \
              try again",
         ))
-    }
-
-    /// The error of a release that may have removed its entry, or may have come after a loss. `run`
-    /// ignores a failed release, so this also logs a warning.
-    fn release_in_doubt(&self) -> BackendError {
-        let message = "the lock may have been lost before its release: the store rejected the \
-                       release, but may have applied an earlier try of it, and other clients have \
-                       since overwritten the record that would show which happened";
-        let address = self.store.address();
-        let address = address.as_deref().unwrap_or("its store");
-        warn(&format!(
-            "cannot confirm the release of a lock on {address}: {message}"
-        ));
-        BackendError::unknown(message)
     }
 
     /// The cached view, if a write against it is likely to succeed. That saves the read.
@@ -236,10 +237,15 @@ impl<S: RecordStore> RecordBackend<S> {
         let (write, draft) = (OwnWrite { id, asked }, Draft::new(&text, holder.as_ref()));
         view.next_write.get_or_init(|| write.clone());
         let expected = view.version.as_ref();
-        let outcome = self.store.write_with_outcome(key, expected, draft).await?;
+        let BatchOutcome { outcome, tally } =
+            self.store.__write_batched(key, expected, draft).await?;
         let is_certain = matches!(outcome, WriteOutcome::Rejected);
         let Some(version) = outcome.into_version() else {
-            return Ok(Some(Rejection { write, is_certain }));
+            return Ok(Some(Rejection {
+                write,
+                is_certain,
+                tally,
+            }));
         };
         self.remember(key, record, Some(version), Span::since(asked), &[write]);
         Ok(None)
@@ -258,6 +264,14 @@ impl<S: RecordStore> RecordBackend<S> {
         let view = Arc::new(View::new(record, version, span, previous, own_writes));
         views.set(key, Arc::clone(&view));
         view
+    }
+}
+
+/// Whether the other writes of its batch prove that a write in doubt was rejected.
+async fn is_rejected(tally: Option<Tally>) -> bool {
+    match tally {
+        Some(tally) => tally.proves_rejection().await,
+        None => false,
     }
 }
 

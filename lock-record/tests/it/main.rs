@@ -8,6 +8,7 @@
 )]
 
 mod bad_input;
+mod batches;
 mod check;
 mod clocks;
 mod conformance;

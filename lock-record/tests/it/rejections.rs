@@ -1,6 +1,7 @@
 //! A release whose write is rejected, after other writes have replaced the IDs in the record.
 
-use std::env::current_exe;
+use std::env::{current_exe, var_os};
+use std::io::stderr;
 use std::process::Command;
 
 use lock_core::{ForceRelease as _, LockError, LockKey, RenewalPolicy};
@@ -77,10 +78,38 @@ fn only_a_release_that_stays_in_doubt_causes_a_warning() {
     for (test, warns) in [
         ("rejections::a_rejection_in_doubt_is_no_loss", true),
         ("rejections::a_certain_rejection_is_a_loss", false),
+        ("batches::a_release_waits_for_the_other_reads", true),
+        (
+            "batches::a_loss_is_reported_once_the_applied_writes_are_found",
+            false,
+        ),
     ] {
         let mut program = Command::new(current_exe().unwrap());
         let output = program.args(["--exact", test]).output().unwrap();
         let printed = String::from_utf8_lossy(&output.stderr);
         assert_eq!(printed.contains("may have been lost"), warns, "{output:?}");
     }
+}
+
+/// The subscriber needs a process of its own, so the test runs itself.
+#[tokio::test(start_paused = true)]
+async fn each_doubt_is_an_event_and_only_the_first_is_a_warning() {
+    if var_os("LOGS_DOUBTS").is_some() {
+        tracing_subscriber::fmt().with_writer(stderr).init();
+        let sim = Sim::new(USUAL, 1);
+        for _ in 0..3 {
+            run(&sim, force_and_two_turns(&sim)).await.unwrap();
+        }
+        return;
+    }
+    let mut program = Command::new(current_exe().unwrap());
+    program
+        .arg("each_doubt_is_an_event")
+        .env("LOGS_DOUBTS", "1");
+    let log = String::from_utf8(program.output().unwrap().stderr).unwrap();
+    let doubts = log
+        .lines()
+        .filter(|line| line.contains("may have been lost"));
+    let are_warnings = Vec::from_iter(doubts.map(|line| line.contains("WARN")));
+    assert_eq!(are_warnings, [true, false, false], "{log}");
 }
