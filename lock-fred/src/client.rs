@@ -147,6 +147,7 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
         },
         may_fall_back: false,
         tls: config.uses_tls(),
+        tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
         login_pauses: LoginPauses::default(),
@@ -184,7 +185,7 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
     };
     #[cfg(feature = "tls")]
     if template.is_none() && server.tls {
-        config.tls = Some(crate::tls::connector(server.library.certificates.as_ref())?.into());
+        config.tls = Some(crate::tls::connector(server)?.into());
     }
     config.server = match &server.address {
         #[cfg(unix)]

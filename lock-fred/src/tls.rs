@@ -1,14 +1,16 @@
 //! TLS with fred.
 
 use fred::types::config::{Config, TlsConnector, TlsHostMapping};
-use lock_redis_core::{Failure, FailureKind};
+use lock_redis_core::{Endpoint, Failure, FailureKind};
 
-/// The application's certificates, or the settings that all stores share.
-pub(crate) fn connector(certificates: Option<&TlsConnector>) -> Result<TlsConnector, Failure> {
-    if let Some(certificates) = certificates {
+use crate::client::Settings;
+
+/// The application's certificates, or those of the URL and the system.
+pub(crate) fn connector(server: &Endpoint<Settings>) -> Result<TlsConnector, Failure> {
+    if let Some(certificates) = &server.library.certificates {
         return Ok(certificates.clone());
     }
-    let config = lock_tls::client_config();
+    let config = server.read_tls_files().client_config();
     let config = config.map_err(|advice| Failure::new(FailureKind::Config, advice))?;
     Ok(config.into())
 }

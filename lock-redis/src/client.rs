@@ -11,13 +11,14 @@ use lock_redis_core::{
     DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event,
     Failure, Protocol, Resolver, TCP_KEEPALIVE,
 };
-use redis::aio::MultiplexedConnection;
+use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::AsyncDNSResolver;
 use redis::io::tcp::socket2::{SockRef, TcpKeepalive};
 use redis::{
     AsyncConnectionConfig, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, ProtocolVersion,
     PushInfo, PushKind, RedisConnectionInfo, RedisFuture, RedisResult,
 };
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
@@ -103,13 +104,9 @@ impl Client for RedisRs {
         server: &Endpoint<Settings>,
         channels: ChannelKind,
     ) -> Result<(RedisSubscriber, BoxStream<'static, Event>), Failure> {
-        let client = open(server, true).map_err(|error| failure(&error))?;
-        let timeout = server.response_timeout;
         match server.protocol {
-            Protocol::Resp2 => RedisSubscriber::over_resp2(&client, timeout).await,
-            Protocol::Resp3 => {
-                RedisSubscriber::over_resp3(&client, config(server), channels, timeout).await
-            }
+            Protocol::Resp2 => RedisSubscriber::over_resp2(server).await,
+            Protocol::Resp3 => RedisSubscriber::over_resp3(server, config(server), channels).await,
         }
     }
 }
@@ -140,6 +137,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         },
         may_fall_back: false,
         tls,
+        tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,
         login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
         login_pauses: LoginPauses::default(),
@@ -155,7 +153,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
 }
 
 /// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket
-/// ourselves. To do that we need all settings, which redis-rs hides for TLS and for the
+/// ourselves. To do that we need all settings, which redis-rs hides for its own TLS and for the
 /// application's clients.
 async fn connect(
     server: &Endpoint<Settings>,
@@ -165,15 +163,57 @@ async fn connect(
 ) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
     let client = open(server, with_credentials)?;
     let info = client.get_connection_info();
+    #[cfg(feature = "tls")]
+    if let Some(stream) = crate::tls::with_url_files(server).await? {
+        return multiplex(info, stream, config, alive).await;
+    }
     let (ConnectionAddr::Tcp(host, port), None) = (info.addr(), &server.library.template) else {
         let connection = client.get_multiplexed_async_connection_with_config(&config);
         return Ok((connection.await?, None));
     };
-    let socket = TcpStream::connect((host.as_str(), *port)).await?;
+    multiplex(info, socket(host, *port).await?, config, alive).await
+}
+
+/// Opens a connection for subscriptions over RESP3.
+pub(crate) async fn connect_for_pushes(
+    server: &Endpoint<Settings>,
+    config: AsyncConnectionConfig,
+) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
+    let client = open(server, true)?;
+    #[cfg(feature = "tls")]
+    if let Some(stream) = crate::tls::with_url_files(server).await? {
+        return multiplex(client.get_connection_info(), stream, config, ()).await;
+    }
+    let connection = client.get_multiplexed_async_connection_with_config(&config);
+    Ok((connection.await?, None))
+}
+
+/// Opens a connection for subscriptions over RESP2.
+pub(crate) async fn connect_for_pubsub(server: &Endpoint<Settings>) -> RedisResult<PubSub> {
+    let client = open(server, true)?;
+    #[cfg(feature = "tls")]
+    if let Some(stream) = crate::tls::with_url_files(server).await? {
+        return PubSub::new(client.get_connection_info().redis_settings(), stream).await;
+    }
+    client.get_async_pubsub().await
+}
+
+pub(crate) async fn socket(host: &str, port: u16) -> std::io::Result<TcpStream> {
+    let socket = TcpStream::connect((host, port)).await?;
     socket.set_nodelay(true)?;
     SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
+    Ok(socket)
+}
+
+/// Logs in over `stream`. `alive` is dropped when the connection ends.
+async fn multiplex(
+    info: &ConnectionInfo,
+    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
+    config: AsyncConnectionConfig,
+    alive: impl Send + 'static,
+) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
     let (connection, io) =
-        MultiplexedConnection::new_with_config(info.redis_settings(), socket, config).await?;
+        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
     let io = async move {
         io.await;
         drop(alive);

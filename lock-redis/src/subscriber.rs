@@ -7,12 +7,14 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use futures_util::stream::{self, BoxStream, StreamExt};
 use lock_core::backend::kit::boxed;
-use lock_redis_core::{ChannelKind, Event, Failure, FailureKind, Subscriber};
+use lock_redis_core::{ChannelKind, Endpoint, Event, Failure, FailureKind, Subscriber};
 use redis::aio::{MultiplexedConnection, PubSubSink};
 use redis::{AsyncConnectionConfig, ErrorKind, PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::{broadcast, watch};
 
+use crate::client::{Settings, connect_for_pubsub, connect_for_pushes};
 use crate::connection::failure;
+use crate::io_task::RunningIo;
 
 /// How many unread events are buffered.
 const MAX_EVENTS: usize = 1024;
@@ -21,6 +23,8 @@ const MAX_EVENTS: usize = 1024;
 pub(crate) struct RedisSubscriber {
     connection: Pushing,
     response_timeout: Duration,
+    /// `None` if redis-rs runs its own task.
+    _io: Option<RunningIo>,
 }
 
 enum Pushing {
@@ -35,10 +39,9 @@ type Unsubscribing = watch::Sender<VecDeque<String>>;
 
 impl RedisSubscriber {
     pub(crate) async fn over_resp2(
-        client: &redis::Client,
-        response_timeout: Duration,
+        server: &Endpoint<Settings>,
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
-        let connection = client.get_async_pubsub().await.map_err(|error| {
+        let connection = connect_for_pubsub(server).await.map_err(|error| {
             // redis-rs also returns this error if the server is full. The password is known to be
             // correct.
             if error.kind() == ErrorKind::AuthenticationFailed {
@@ -50,7 +53,8 @@ impl RedisSubscriber {
         let (sink, messages) = connection?.split();
         let subscriber = Self {
             connection: Pushing::PubSub(sink),
-            response_timeout,
+            response_timeout: server.response_timeout,
+            _io: None,
         };
         // Check that there is a server behind the address. The user may lack the permission for
         // this.
@@ -66,10 +70,9 @@ impl RedisSubscriber {
     }
 
     pub(crate) async fn over_resp3(
-        client: &redis::Client,
+        server: &Endpoint<Settings>,
         config: AsyncConnectionConfig,
         channels: ChannelKind,
-        response_timeout: Duration,
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
         // `None` means that the connection is unusable.
         let (sender, events) = broadcast::channel::<Option<Event>>(MAX_EVENTS);
@@ -95,11 +98,12 @@ impl RedisSubscriber {
             };
             sender.send(event).map(drop)
         });
-        let connection = client.get_multiplexed_async_connection_with_config(&config);
-        let connection = connection.await.map_err(|error| failure(&error))?;
+        let connection = connect_for_pushes(server, config);
+        let (connection, _io) = connection.await.map_err(|error| failure(&error))?;
         let subscriber = Self {
             connection: Pushing::Multiplexed(connection, channels, unsubscribing),
-            response_timeout,
+            response_timeout: server.response_timeout,
+            _io,
         };
         let events = stream::unfold(events, |mut events| async move {
             // An event that was overwritten may have been the end of a subscription.

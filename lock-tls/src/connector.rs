@@ -43,6 +43,12 @@ impl Connector {
     }
 }
 
+impl From<rustls::ClientConfig> for Connector {
+    fn from(config: rustls::ClientConfig) -> Self {
+        Self(Arc::new(config).into())
+    }
+}
+
 impl fmt::Debug for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Connector")

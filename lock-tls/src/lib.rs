@@ -11,6 +11,7 @@
 //! only where rustls would otherwise panic: see [`ensure_default_provider`].
 
 mod connector;
+mod files;
 mod verifier;
 
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
 pub use crate::connector::Connector;
+pub use crate::files::OptionalFiles;
 use crate::verifier::Verifier;
 
 /// An error message that says why TLS cannot be used, and what the user can do.
@@ -78,6 +80,10 @@ impl Settings {
     ///
     /// If there is no usable crypto provider, or a certificate or the key cannot be read.
     pub fn client_config(&self) -> Result<ClientConfig, Advice> {
+        self.build(self.authorities.is_none())
+    }
+
+    fn build(&self, trusts_system: bool) -> Result<ClientConfig, Advice> {
         let provider = CryptoProvider::get_default().cloned();
         let provider = provider.or_else(|| built_in().next().map(Arc::new));
         let provider = provider.ok_or(NO_PROVIDER)?;
@@ -86,7 +92,7 @@ impl Settings {
         let named = named.map(|it| it.ok_or("the CA file contains no PEM certificate"));
         let named = named.transpose()?.unwrap_or_default();
         authorities.add_parsable_certificates(named.iter().cloned());
-        if named.is_empty() && self.verification.needs_authorities() {
+        if trusts_system && self.verification.needs_authorities() {
             authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))

@@ -45,7 +45,7 @@ where
     let mut names = endpoint.cluster_names.iter();
     let mut server = Cow::Borrowed(endpoint);
     loop {
-        let failure = match open_any(&server, &open).await {
+        let failure = match open_any::<C, _, _>(&server, &open).await {
             Err(failure) if failure.is_name_mismatch() => failure,
             opened => return opened,
         };
@@ -60,15 +60,15 @@ where
 /// Opens a connection to the first address of the server that responds. Falls back to RESP2 if the
 /// server rejects RESP3, or closes the connection as some proxies do. Also returns the address and
 /// the protocol that were used.
-async fn open_any<S: Clone, T, F>(
-    endpoint: &Endpoint<S>,
-    open: impl Fn(Endpoint<S>) -> F,
-) -> Result<(T, Endpoint<S>), Failure>
+async fn open_any<C: Client, T, F>(
+    endpoint: &Endpoint<C::Settings>,
+    open: impl Fn(Endpoint<C::Settings>) -> F,
+) -> Result<(T, Endpoint<C::Settings>), Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
     let open = &open;
-    let open_one = move |server: Endpoint<S>| async move {
+    let open_one = move |server: Endpoint<C::Settings>| async move {
         match open(server.clone()).await {
             // Retry at the same address, because another DNS lookup may exceed the connect timeout.
             Err(failure) if server.may_fall_back && failure.may_speak_resp2() => {
@@ -78,6 +78,10 @@ where
             }
             opened => opened.map(|connection| (connection, server)),
         }
+    };
+    #[cfg(feature = "tls")]
+    let open_one = move |server: Endpoint<C::Settings>| {
+        super::certificates::explained::<C, _>(server.clone(), Box::pin(open_one(server)))
     };
     let opened = connect_to_any(endpoint, open_one).await;
     if endpoint.credentials.is_some() {

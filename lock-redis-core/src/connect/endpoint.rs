@@ -3,6 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
@@ -44,6 +45,8 @@ pub struct Endpoint<S> {
     pub may_fall_back: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
+    /// The certificate files in the URL. `None` without TLS, and for the application's client.
+    pub tls_files: Option<Arc<TlsFiles>>,
     /// How long connecting may take.
     pub connect_timeout: Duration,
     /// How long a login may take. The limit grows after a login has timed out, unless the user has
@@ -60,6 +63,24 @@ pub struct Endpoint<S> {
     pub probe_timeout: Duration,
     /// The client library's own settings.
     pub library: S,
+}
+
+/// The paths in the URL parameters of the same names.
+#[derive(Default)]
+pub struct TlsFiles {
+    /// The CAs to trust in addition to the system's.
+    pub cacert: Option<String>,
+    /// The client certificate.
+    pub cert: Option<String>,
+    /// The private key of the client certificate.
+    pub key: Option<String>,
+}
+
+/// Omits the paths, because a URL for another library may have a secret in `key`.
+impl fmt::Debug for TlsFiles {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("TlsFiles")
+    }
 }
 
 /// The address of a server.

@@ -85,7 +85,11 @@ macro_rules! public_backend {
             ///
             /// `rediss` instead of `redis` enables TLS, and requires the feature `tls`. Only the
             /// scheme enables TLS: a `redis://` URL with `?ssl=true`, `?tls=true` or a certificate
-            /// setting is an error. To use your own CA, call `with_certificates`.
+            /// setting is an error.
+            ///
+            /// With TLS, `?cacert=FILE` adds CAs to those of the system, and `cert=FILE&key=FILE`
+            /// names a client certificate. Each new connection reads these PEM files, and ignores
+            /// an unusable one with a warning. `with_certificates` overrides all three.
             ///
             /// The schemes `valkey`, `valkeys` and `unix` also work, as do the URLs of fred,
             /// Celery, Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use

@@ -96,7 +96,7 @@ macro_rules! public_builder {
             }
 
             /// Sets the CAs to trust and the client certificate to send, for `rediss://` URLs.
-            /// Default: the system's CAs, and no client certificate.
+            /// Default: the system's CAs, and the URL's `cacert`, `cert` and `key`.
             #[cfg(feature = "tls")]
             pub fn with_certificates(mut self, certificates: $Certificates) -> Self {
                 self.0.settings.library.certificates = Some(certificates);

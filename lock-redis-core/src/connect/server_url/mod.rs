@@ -5,13 +5,14 @@
 mod tls_parameters;
 
 use std::borrow::Cow;
+use std::sync::Arc;
 
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::{LoginPauses, misplaced_password};
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
-use crate::connect::endpoint::{Address, Endpoint, Protocol};
+use crate::connect::endpoint::{Address, Endpoint, Protocol, TlsFiles};
 use crate::connect::settings::Settings;
 use crate::errors::invalid_url;
 use tls_parameters::asks_for_tls;
@@ -89,7 +90,7 @@ pub(crate) fn parse<S: Clone>(
         }
         let named: Vec<_> = named.split(',').map(str::to_owned).collect();
         let url = parse_host(named.first().map_or("", String::as_str), tail)?;
-        parameters.add(&url, credentials, kind)?;
+        parameters.add(&url, credentials, kind, tls)?;
         urls.push(url);
         hosts.extend(named);
     }
@@ -158,6 +159,7 @@ pub(crate) fn parse<S: Clone>(
         protocol,
         may_fall_back,
         tls,
+        tls_files: tls.then(|| Arc::new(parameters.tls_files)),
         connect_timeout: settings.connect_timeout,
         login_timeout: settings.login_timeout(),
         login_pauses: LoginPauses::default(),
@@ -264,6 +266,7 @@ struct Parameters {
     primary: Option<String>,
     sentinel_username: Option<String>,
     sentinel_password: Option<String>,
+    tls_files: TlsFiles,
     /// Hosts from the query parameters.
     hosts: Vec<String>,
     /// The number of unknown parameters.
@@ -272,7 +275,13 @@ struct Parameters {
 
 impl Parameters {
     /// Adds the settings of one URL. `credentials` is the part before the host.
-    fn add(&mut self, url: &Url, credentials: &str, kind: Kind) -> Result<(), BackendError> {
+    fn add(
+        &mut self,
+        url: &Url,
+        credentials: &str,
+        kind: Kind,
+        tls: bool,
+    ) -> Result<(), BackendError> {
         let (username, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         set(&mut self.username, "user", decode(username)?)?;
         set(&mut self.password, "password", decode(password)?)?;
@@ -319,6 +328,15 @@ impl Parameters {
                 }
                 "sentinelusername" => (&mut self.sentinel_username, "user of the sentinels"),
                 "sentinelpassword" => (&mut self.sentinel_password, "password of the sentinels"),
+                name @ ("cacert" | "cert" | "key") if tls && !value.is_empty() => {
+                    let path = match name {
+                        "cacert" => &mut self.tls_files.cacert,
+                        "cert" => &mut self.tls_files.cert,
+                        _ => &mut self.tls_files.key,
+                    };
+                    *path = Some(value);
+                    continue;
+                }
                 name => {
                     if let (Some(advice), false) = (replacement(name), value.is_empty()) {
                         return Err(invalid_url(advice));

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use lock_core::backend::BackendErrorCause;
 use tokio::time::timeout;
 
 use crate::connect::dial::connect;
@@ -49,8 +50,12 @@ impl<C: Client> Question<C> {
             *connection = Some(open);
             Ok::<_, Failure>(Some(reply))
         };
+        let answer = ask.await;
+        // A TLS error is transient once a login has worked.
+        let cause = answer.as_ref().err().and_then(Failure::cause);
+        let cause = cause.filter(|cause| *cause == BackendErrorCause::Tls);
         // Each failure names the sentinel, so that it is not mistaken for a failure of the primary.
-        let (is_lasting, what) = match ask.await {
+        let (is_lasting, what) = match answer {
             Ok(Some(Reply::Nil)) => (false, format!("knows no primary called {:?}", self.name)),
             Ok(Some(reply)) => match address(&reply) {
                 Some(address) => return Ok(address),
@@ -70,7 +75,7 @@ impl<C: Client> Question<C> {
             FailureKind::NotSent
         };
         let text = format!("the sentinel at {} {what}", sentinel.address);
-        Err(Failure::new(kind, text))
+        Err(Failure::new(kind, text).with_cause(cause))
     }
 }
 

@@ -11,5 +11,6 @@ mod sentinel;
 mod shard_channels;
 mod shared_waits;
 mod tls;
+mod tls_files;
 mod tls_nodes;
 mod valkey;

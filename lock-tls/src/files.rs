@@ -1,0 +1,75 @@
+//! The URL parameters `cacert`, `cert` and `key`, for a store that connects without them if they
+//! are unusable.
+
+use rustls::ClientConfig;
+
+use crate::{Advice, Settings};
+
+/// The contents of the usable files.
+#[derive(Debug, Default)]
+pub struct OptionalFiles {
+    settings: Settings,
+    /// Why the other files are ignored. No text has a path, because `key` may be a secret instead.
+    pub problems: Vec<String>,
+}
+
+impl OptionalFiles {
+    /// Reads and checks the files at these paths.
+    #[must_use]
+    pub fn read(cacert: Option<&str>, cert: Option<&str>, key: Option<&str>) -> Self {
+        let mut files = Self::default();
+        match cacert.map(read_authorities) {
+            Some(Ok(settings)) => files.settings.authorities = settings.authorities,
+            Some(Err(problem)) => files.problems.push(problem),
+            None => {}
+        }
+        if cert.is_some() || key.is_some() {
+            match read_identity(cert, key) {
+                Ok(settings) => files.settings.identity = settings.identity,
+                Err(problem) => files.problems.push(problem),
+            }
+        }
+        files
+    }
+
+    /// Whether no file is usable.
+    #[must_use]
+    pub const fn is_empty(&self) -> bool {
+        self.settings.authorities.is_none() && self.settings.identity.is_none()
+    }
+
+    /// Builds a rustls configuration that trusts `cacert` in addition to the system's CAs.
+    ///
+    /// # Errors
+    ///
+    /// If there is no usable crypto provider.
+    pub fn client_config(&self) -> Result<ClientConfig, Advice> {
+        self.settings.build(true)
+    }
+}
+
+fn read_authorities(cacert: &str) -> Result<Settings, String> {
+    checked(Settings {
+        authorities: Some(read("cacert", cacert)?),
+        ..Settings::default()
+    })
+}
+
+fn read_identity(cert: Option<&str>, key: Option<&str>) -> Result<Settings, String> {
+    let (cert, key) = cert
+        .zip(key)
+        .ok_or("a client certificate needs both `cert` and `key`")?;
+    checked(Settings {
+        identity: Some((read("cert", cert)?, read("key", key)?)),
+        ..Settings::default()
+    })
+}
+
+fn read(parameter: &str, path: &str) -> Result<Vec<u8>, String> {
+    std::fs::read(path).map_err(|error| format!("cannot read `{parameter}`: {error}"))
+}
+
+fn checked(settings: Settings) -> Result<Settings, String> {
+    settings.build(false)?;
+    Ok(settings)
+}
