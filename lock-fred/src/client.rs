@@ -134,7 +134,7 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
-        cluster_names: Vec::new(),
+        certificate_names: Vec::new(),
         resolver: lender.as_ref().map_or_else(Resolver::default, resolver::of),
         username: config.username.clone(),
         password: config.password.clone(),

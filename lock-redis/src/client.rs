@@ -125,7 +125,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
-        cluster_names: Vec::new(),
+        certificate_names: Vec::new(),
         resolver: Resolver::default(),
         username: settings.username().map(str::to_owned),
         password: settings.password().map(str::to_owned),
@@ -192,7 +192,7 @@ pub(crate) async fn connect_for_pushes(
 pub(crate) async fn connect_for_pubsub(server: &Endpoint<Settings>) -> RedisResult<PubSub> {
     let client = open(server, true)?;
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::with_url_files(server).await? {
+    if let Some(stream) = crate::tls::for_pubsub(server).await? {
         return PubSub::new(client.get_connection_info().redis_settings(), stream).await;
     }
     client.get_async_pubsub().await

@@ -33,6 +33,29 @@ pub(crate) async fn with_url_files(
     handshake(server, files.client_config().map_err(invalid)?.into()).await
 }
 
+/// Like [`with_url_files`], but also connects if the certificate has the name of another host, such
+/// as a sentinel. The pub/sub connection of redis-rs would connect to that host.
+pub(crate) async fn for_pubsub(
+    server: &Endpoint<Settings>,
+) -> RedisResult<Option<Box<dyn Stream>>> {
+    let name = server.host_name.as_ref();
+    if !name.is_some_and(|name| server.certificate_names.contains(name)) {
+        return with_url_files(server).await;
+    }
+    let config = match server.library.certificates.clone() {
+        Some(certificates) => lock_tls::Settings {
+            authorities: certificates.root_cert,
+            identity: certificates
+                .client_tls
+                .map(|pair| (pair.client_cert, pair.client_key)),
+            ..lock_tls::Settings::default()
+        }
+        .client_config(),
+        None => server.read_tls_files().client_config(),
+    };
+    handshake(server, config.map_err(invalid)?.into()).await
+}
+
 async fn handshake(
     server: &Endpoint<Settings>,
     connector: Connector,

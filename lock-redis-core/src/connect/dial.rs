@@ -32,9 +32,9 @@ pub(crate) async fn subscriber<C: Client>(
     Ok(subscription)
 }
 
-/// Like [`open_any`]. If the certificate of a cluster node does not include the node's IP address,
-/// it is verified against the host names in the URL. Some services use one certificate for all
-/// nodes.
+/// Like [`open_any`]. If the certificate of an announced server does not include its IP address, it
+/// is verified against the host names in the URL. Many deployments have one certificate for all
+/// servers.
 async fn open_verified<C: Client, T, F>(
     endpoint: &Endpoint<C::Settings>,
     open: impl Fn(Endpoint<C::Settings>) -> F,
@@ -42,7 +42,7 @@ async fn open_verified<C: Client, T, F>(
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let mut names = endpoint.cluster_names.iter();
+    let mut names = endpoint.certificate_names.iter();
     let mut server = Cow::Borrowed(endpoint);
     loop {
         let failure = match open_any::<C, _, _>(&server, &open).await {

@@ -25,9 +25,9 @@ pub struct Endpoint<S> {
     pub address: Address,
     /// The host name that resolved to `address`. The server's certificate is verified against it.
     pub host_name: Option<String>,
-    /// The host names in the URL of a cluster. If a node is known only by its IP address, its
-    /// certificate may be issued for one of these names instead of that address.
-    pub cluster_names: Vec<String>,
+    /// The configured host names of the cluster nodes or sentinels. If a server is announced by its
+    /// IP address, its certificate may be issued for one of these names instead.
+    pub certificate_names: Vec<String>,
     /// Resolves host names.
     pub resolver: Resolver,
     /// The user, if it is not the default one.
@@ -140,10 +140,13 @@ impl<S: Clone> Endpoint<S> {
     /// result of a lookup, it keeps its host name.
     pub(crate) fn resolved(&self, name: &str, address: SocketAddr) -> Self {
         let name = self.host_name.as_deref().unwrap_or(name);
-        Self {
-            host_name: Some(name.to_owned()),
-            ..self.at(Address::Tcp(address.ip().to_string(), address.port()))
+        let mut resolved = self.at(Address::Tcp(address.ip().to_string(), address.port()));
+        resolved.host_name = Some(name.to_owned());
+        if self.address.host_name().is_some() {
+            // A server with a name of its own needs a certificate for that name.
+            resolved.certificate_names.clear();
         }
+        resolved
     }
 
     /// Returns a copy for a login that starts now, with fresh credentials from the application and

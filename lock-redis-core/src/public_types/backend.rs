@@ -162,7 +162,10 @@ macro_rules! public_backend {
             ///
             /// If the primary needs credentials, a database or TLS, write `primary` as a URL with
             /// the name in place of the host: `redis://user:password@NAME/1`. The credentials of
-            /// the sentinels belong in their own URLs.
+            /// the sentinels belong in their own URLs, and so do their certificate files.
+            ///
+            /// If the sentinels announce an IP address, the primary's TLS certificate must have
+            /// that address, or the host name of one of `sentinels`.
             ///
             /// The client polls each sentinel four times per second, and uses the server that most
             /// of the responding sentinels report. It leaves an old primary within a second after

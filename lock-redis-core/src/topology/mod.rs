@@ -91,8 +91,9 @@ impl<C: Client> Deployment<C> {
     pub fn from_sentinels(
         mut sentinels: Vec<Endpoint<C::Settings>>,
         name: String,
-        primary: Endpoint<C::Settings>,
+        mut primary: Endpoint<C::Settings>,
     ) -> Self {
+        primary.certificate_names = host_names(&sentinels);
         for sentinel in &mut sentinels {
             if sentinel.may_fall_back {
                 // Every sentinel supports RESP2.
@@ -114,7 +115,7 @@ impl<C: Client> Deployment<C> {
         // Every server with sharded pub/sub supports RESP3.
         template.may_fall_back = false;
         let hosts = nodes.iter().filter_map(Address::host_name);
-        template.cluster_names = hosts.map(str::to_owned).collect();
+        template.certificate_names = hosts.map(str::to_owned).collect();
         let timeouts = (template.connect_timeout, template.probe_timeout);
         let names: Vec<_> = nodes.iter().map(ToString::to_string).collect();
         let endpoints: Vec<_> = nodes.iter().map(|node| template.at(node.clone())).collect();
@@ -422,6 +423,14 @@ async fn refuse_sentinel<C: Client>(
     Err(BackendError::permanent(format!(
         "{address} is a sentinel: write {scheme}://{address}?sentinelServiceName={name}"
     )))
+}
+
+/// The hosts of the servers that are not given by their IP address.
+fn host_names<S>(servers: &[Endpoint<S>]) -> Vec<String> {
+    let names = servers
+        .iter()
+        .filter_map(|server| server.address.host_name());
+    names.map(str::to_owned).collect()
 }
 
 /// The addresses of the servers that are sent a password without encryption.

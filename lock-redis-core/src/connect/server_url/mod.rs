@@ -149,7 +149,7 @@ pub(crate) fn parse<S: Clone>(
             _ => tcp_address(url, SERVER_PORT)?,
         },
         host_name: None,
-        cluster_names: Vec::new(),
+        certificate_names: Vec::new(),
         resolver: settings.resolver.clone(),
         password: or_empty(parameters.password, &parameters.username),
         username: parameters.username,

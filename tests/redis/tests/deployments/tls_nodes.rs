@@ -109,3 +109,46 @@ async fn an_announced_node_needs_a_valid_certificate_for_its_address_or_the_host
         .await;
     }
 }
+
+/// Sentinels that announce IP addresses, while all certificates have only a host name.
+fn sentinels_that_announce_addresses() -> RedisSentinel {
+    choose_provider();
+    let options = RedisOptions::new().with_tls(AUTHORITY.named("localhost"));
+    keep_watching(RedisSentinel::with(&options))
+}
+
+#[tokio::test]
+async fn a_lock_survives_a_failover_if_the_sentinels_announce_addresses() {
+    let sentinel = sentinels_that_announce_addresses();
+    let builder = Backend::sentinel(sentinel.urls(), format!("rediss://{}", RedisSentinel::NAME));
+    let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
+    let backend = patient(builder).connect().await.unwrap();
+    locks_outlive_their_server(sentinel, backend, RedisServer::stop).await;
+}
+
+/// The host name of the sentinel does not resolve to the primary's address.
+#[tokio::test]
+#[cfg(target_os = "linux")]
+async fn an_announced_primary_needs_a_certificate_for_its_address_or_the_host_of_a_sentinel() {
+    let sentinels = sentinels_that_announce_addresses();
+    let sentinel = &sentinels.sentinels[0];
+    let connect = async |identity, protocol| {
+        let options = RedisOptions::new().with_tls(identity);
+        let primary = options.with_args(["--bind", "127.0.0.2"]).start();
+        let port = primary.port().to_string();
+        sentinel.cli(&["SENTINEL", "REMOVE", "other"]);
+        sentinel.cli(&["SENTINEL", "MONITOR", "other", "127.0.0.2", &port, "2"]);
+        let url = format!("rediss://other?protocol={protocol}");
+        let builder = patient(Backend::sentinel([sentinel.url()], url));
+        let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
+        (builder.connect().await, primary)
+    };
+    for protocol in ["resp2", "resp3"] {
+        let (backend, primary) = connect(AUTHORITY.named("localhost"), protocol).await;
+        let backend = backend.unwrap();
+        let _wakeup = subscribe(&backend, &key("k")).await;
+        assert_eq!(subscribers(&primary, "k"), 1);
+    }
+    let error = connect(AUTHORITY.elsewhere(), "resp3").await.0.unwrap_err();
+    assert_error(&error, BackendErrorKind::Permanent, "not valid for name");
+}
