@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fred::clients::Client as FredClient;
-use fred::interfaces::{ClientLike, EventInterface};
+use fred::interfaces::{ClientLike, EventInterface, ServerInterface};
 use fred::socket2::TcpKeepalive;
 use fred::types::RespVersion;
 use fred::types::config::{
@@ -37,7 +37,7 @@ pub(crate) struct Settings {
     pub(crate) certificates: Option<fred::types::config::TlsConnector>,
     /// The settings of the application's client.
     template: Option<Box<Config>>,
-    /// That client, if its resolver is used.
+    /// That client, if its resolver and its sentinels are used.
     lender: Option<FredClient>,
 }
 
@@ -67,6 +67,16 @@ impl Client for Fred {
             }
             _ => true,
         }
+    }
+
+    fn learned_sentinels(settings: &Settings) -> Option<Vec<Address>> {
+        let nodes = settings.lender.as_ref()?.sentinel_nodes()?;
+        Some(
+            nodes
+                .iter()
+                .map(|node| address(&node.host, node.port))
+                .collect(),
+        )
     }
 
     async fn connect(server: &Endpoint<Settings>) -> Result<FredConnection, Failure> {

@@ -33,7 +33,8 @@
 //!
 //! fred sends `CLIENT ID` and `INFO server` on each connection, and continues if they are denied.
 //! Grant `+client|id +info` to keep these denials out of the server's ACL log. Likewise, grant
-//! `+acl|whoami`: a backend from [`FredBackend::from_client`] sends that command on first use.
+//! `+acl|whoami`: a backend from [`FredBackend::from_client`] sends that command on first use. It
+//! also sends `SENTINEL MYID` to sentinels, and tells them apart by address if that is denied.
 
 mod client;
 mod connection;
@@ -77,7 +78,8 @@ impl FredBackend {
     /// servers, database, credentials, TLS and resolver. The backend opens its own connections with
     /// these settings on first use. It therefore replaces an unresponsive connection and follows a
     /// Sentinel failover, like a backend from [`connect`](Self::connect). It never makes the
-    /// application's client reconnect.
+    /// application's client reconnect. With Sentinel, it also polls the sentinels that the client
+    /// has discovered.
     ///
     /// The application's client may have changed its database or user with `SELECT` or `AUTH` after
     /// `init`, which its settings do not show. To detect this, the backend's first call writes a

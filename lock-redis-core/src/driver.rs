@@ -39,6 +39,12 @@ pub trait Client: Send + Sync + 'static {
         Self::HAS_TLS
     }
 
+    /// The sentinels that the application's client knows at the moment. `None` if the settings do
+    /// not come from such a client.
+    fn learned_sentinels(_settings: &Self::Settings) -> Option<Vec<Address>> {
+        None
+    }
+
     /// Opens a connection for commands. It never reconnects, and never sends a command twice.
     fn connect(
         server: &Endpoint<Self::Settings>,

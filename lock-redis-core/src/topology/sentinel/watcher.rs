@@ -4,11 +4,13 @@
 //! lock-core's thread for connections, so it also works while the application's runtimes are
 //! blocked.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::boxed;
 use tokio::sync::watch;
@@ -161,14 +163,64 @@ impl<C: Client> State<C> {
         tokio::select! {
             () = self.leaders.closed() => {}
             _ = join_all(loops) => {}
+            () = boxed(self.poll_learned()) => {}
         }
     }
 
+    /// Polls the sentinels that the application's client learns whenever it connects.
+    async fn poll_learned(&self) {
+        let mut indexes = self.question.sentinels.len()..;
+        let mut polled = BTreeSet::new();
+        let mut loops = FuturesUnordered::new();
+        loop {
+            for address in self.question.learned() {
+                if polled.insert(address.clone())
+                    && let Some(sentinel) = self.question.endpoint(address)
+                    && let Some(index) = indexes.next()
+                {
+                    loops.push(boxed(async move {
+                        self.poll(index, &sentinel).await;
+                        sentinel.address
+                    }));
+                }
+            }
+            tokio::select! {
+                Some(address) = loops.next() => { polled.remove(&address); }
+                () = tokio::time::sleep(PAUSE) => {}
+            }
+        }
+    }
+
+    /// Whether a learned address now has another sentinel, which names another primary. It may
+    /// belong to another deployment that reuses the address.
+    fn is_stranger(&self, index: usize, id: Option<&String>, primary: &Address) -> bool {
+        let is_replaced = self
+            .votes
+            .borrow()
+            .id(index)
+            .is_some_and(|known| Some(known) != id);
+        is_replaced && !self.leaders.borrow().contains(primary)
+    }
+
+    /// Returns only for a learned sentinel that fails, has no vote, and is no longer known to the
+    /// application's client.
     async fn poll(&self, index: usize, sentinel: &Endpoint<C::Settings>) {
+        let is_learned = index >= self.question.sentinels.len();
         let (mut connection, mut has_failed) = (None, false);
         loop {
             let (was_connected, period) = (connection.is_some(), self.votes.borrow().period());
             let answer = self.question.ask(sentinel, &mut connection).await;
+            let id = connection.as_ref().and_then(|open| open.id.clone());
+            let answer = match answer {
+                Ok(primary) if is_learned && self.is_stranger(index, id.as_ref(), &primary) => {
+                    Err(no_answer())
+                }
+                answer => answer,
+            };
+            let is_gone = is_learned
+                && answer.is_err()
+                && !self.votes.borrow().is_up_to_date(index)
+                && !self.question.learned().contains(&sentinel.address);
             // A broken connection does not mean that the sentinel is down. Without its vote, a
             // minority could decide until the next query.
             let has_broken = was_connected && connection.is_none();
@@ -183,7 +235,16 @@ impl<C: Client> State<C> {
                     votes.record_recovery();
                 }
                 match answer {
-                    Ok(primary) => votes.record_answer(index, primary),
+                    Ok(primary) => {
+                        if let Some(id) = id {
+                            votes.identify(index, id);
+                        }
+                        votes.record_answer(index, primary);
+                    }
+                    Err(_) if is_gone => votes.remove(index),
+                    // A learned sentinel counts only after its first response, because its address
+                    // may be unreachable from here.
+                    Err(_) if votes.id(index).is_none() => {}
                     Err(_) if has_broken => votes.expect_answer(index),
                     Err(failure) => votes.record_failure(index, period, failure),
                 }
@@ -191,6 +252,9 @@ impl<C: Client> State<C> {
                     self.publish(leaders);
                 }
             });
+            if is_gone {
+                return;
+            }
             tokio::time::sleep(pause).await;
         }
     }

@@ -18,9 +18,10 @@ const SECOND: Duration = Duration::from_secs(1);
 const SILENT: u16 = 0;
 const DOWN: u16 = 9;
 
-/// An in-memory sentinel: the port of the primary that it reports, and its round-trip time.
+/// An in-memory sentinel: the port of the primary that it reports, and its round-trip time. The
+/// second field has the learned sentinels, whose port is their index.
 #[derive(Clone, Default)]
-struct Sentinel(Arc<Mutex<(u16, Duration)>>);
+struct Sentinel(Arc<Mutex<(u16, Duration)>>, Arc<Mutex<Vec<Self>>>);
 
 impl Sentinel {
     async fn round_trip(&self) -> Result<u16, Failure> {
@@ -46,12 +47,23 @@ impl Client for Sentinel {
         false
     }
 
+    fn learned_sentinels(settings: &Self) -> Option<Vec<Address>> {
+        let count = settings.1.lock().unwrap().len();
+        let addresses = (0..).map(|port| Address::Tcp("127.0.0.1".to_owned(), port));
+        (count > 0).then(|| addresses.take(count).collect())
+    }
+
     async fn connect(server: &Endpoint<Self>) -> Result<Self, Failure> {
+        let Address::Tcp(_, port) = server.address else {
+            panic!("not TCP");
+        };
+        let learned = server.library.1.lock().unwrap().clone();
+        let sentinel = learned.get(usize::from(port)).unwrap_or(&server.library);
         // TCP, TLS 1.2, and the three commands of fred.
         for _ in 0..6 {
-            server.library.round_trip().await?;
+            sentinel.round_trip().await?;
         }
-        Ok(server.library.clone())
+        Ok(sentinel.clone())
     }
 
     async fn subscriber(
@@ -63,7 +75,10 @@ impl Client for Sentinel {
 }
 
 impl Connection for Sentinel {
-    async fn send(&self, _: &[&str]) -> Result<Reply, Failure> {
+    async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
+        if command == ["SENTINEL", "MYID"] {
+            return Ok(Reply::Text(format!("{:p}", self.0).into()));
+        }
         let address = ["h".to_owned(), self.round_trip().await?.to_string()];
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))
     }
@@ -95,8 +110,20 @@ struct Stage {
 
 impl Stage {
     fn start(ports: [u16; 3], distance: Duration) -> Self {
+        Self::with_configured(3, ports, distance)
+    }
+
+    /// Only the first sentinel is configured. The client has learned those at `indexes`.
+    fn with_learned(indexes: &[usize], ports: [u16; 3]) -> Self {
+        let stage = Self::with_configured(1, ports, Duration::ZERO);
+        let learned = indexes.iter().map(|index| stage.sentinels[*index].clone());
+        *stage.sentinels[0].1.lock().unwrap() = learned.collect();
+        stage
+    }
+
+    fn with_configured(count: usize, ports: [u16; 3], distance: Duration) -> Self {
         let sentinels = <[Sentinel; 3]>::default();
-        let endpoints = sentinels.iter().filter_map(|sentinel| {
+        let endpoints = sentinels[..count].iter().filter_map(|sentinel| {
             let settings = Settings {
                 library: sentinel.clone(),
                 ..Settings::default()
@@ -246,4 +273,52 @@ async fn there_is_no_new_connection_while_all_sentinels_fail() {
     sleep(SECOND).await;
     let failure = stage.leaders().await.err().unwrap();
     assert!(failure.text().contains("refused"), "{failure:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sentinel_that_is_configured_and_learned_has_one_vote() {
+    for first in [1, DOWN, SILENT] {
+        let stage = Stage::with_learned(&[0, 1, 2], [1; 3]);
+        sleep(SECOND).await;
+        stage.set([first, 1, 1], Duration::ZERO);
+        sleep(3 * SECOND).await;
+        stage.set([first, 2, 2], Duration::ZERO);
+        sleep(SECOND).await;
+        assert_eq!(stage.leaders().await.unwrap().0, [server(2)], "{first}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreachable_learned_sentinels_delay_nothing() {
+    let stage = Stage::with_learned(&[1, 2], [1, SILENT, SILENT]);
+    let (_, switch) = timeout(SECOND, stage.leaders()).await.unwrap().unwrap();
+    stage.set([2, SILENT, SILENT], Duration::ZERO);
+    timeout(SECOND, switch.happened()).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_sentinels_at_learned_addresses_do_not_move_the_client() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    let (_, switch) = stage.leaders().await.unwrap();
+    sleep(SECOND).await;
+    let others = Stage::start([2; 3], Duration::ZERO);
+    *stage.sentinels[0].1.lock().unwrap() = others.sentinels[..2].to_vec();
+    stage.set([1, DOWN, DOWN], Duration::ZERO);
+    sleep(60 * SECOND).await;
+    assert!(!switch.has_happened());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dead_sentinel_that_the_client_has_forgotten_is_removed_after_a_failover() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    sleep(SECOND).await;
+    stage.set([2, 2, DOWN], Duration::ZERO);
+    sleep(SECOND).await;
+    let is_known = || stage.watcher.state.votes.borrow().id(2).is_some();
+    assert!(is_known());
+    stage.set([2, 2, SILENT], Duration::ZERO);
+    sleep(SECOND).await;
+    stage.sentinels[0].1.lock().unwrap().pop();
+    sleep(10 * SECOND).await;
+    assert!(!is_known());
 }

@@ -123,3 +123,34 @@ async fn the_applications_connection_keeps_its_primary_while_no_sentinel_respond
     sleep(2 * SECOND).await;
     round_trip(&backend).await;
 }
+
+#[tokio::test]
+async fn a_lock_survives_the_death_of_the_primary_and_the_only_configured_sentinel() {
+    let mut sentinel = keep_watching(RedisSentinel::start());
+    let (port, name) = (sentinel.sentinels[0].port(), RedisSentinel::NAME);
+    let url = format!("redis-sentinel://127.0.0.1:{port}?sentinelServiceName={name}");
+    let client = builder(&url).build().unwrap();
+    // The client has not learned any sentinel yet.
+    let backend = Backend::from_client(client.clone()).unwrap();
+    client.init().await.unwrap();
+    let (held, mine) = (key("held"), owner());
+    take(&backend, &held, &mine).await;
+    eventually("the replica has the lock", async || {
+        sentinel.servers.iter().all(|server| exists(server, "held"))
+    })
+    .await;
+
+    let old = sentinel.kill_primary();
+    sentinel.sentinels[0].stop();
+    eventually("the new primary renews the lock", async || {
+        let renewed = renew(&backend, &held, &mine, TTL, Renew::AtLeast).await;
+        matches!(renewed, Ok(Ownership::Held))
+    })
+    .await;
+    let late = Backend::from_client(client).unwrap();
+    eventually("a new backend gets a lock", async || {
+        attempt(&late, &key("new"), &mine).await.is_ok()
+    })
+    .await;
+    assert!(exists(sentinel.wait_for_failover(old), "new"));
+}
