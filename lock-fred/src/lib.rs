@@ -88,6 +88,10 @@ impl FredBackend {
     /// [`Transient`](BackendErrorKind::Transient) if either connection does not respond. The
     /// settings of a cluster client are used without this check.
     ///
+    /// **Warning:** If the client's connection hangs or stays on a demoted primary before this
+    /// check, no lock is granted until the application reconnects its client. A backend that
+    /// [connects](Self::connect) with a URL does not depend on that connection.
+    ///
     /// **Warning:** If the application's client sends `SELECT` after the backend's first call, the
     /// backend keeps its locks in the previous database. Processes whose locks are in different
     /// databases do not exclude each other.

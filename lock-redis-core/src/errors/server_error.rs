@@ -62,7 +62,7 @@ pub(crate) fn kind_if_not_applied(text: &str) -> BackendErrorKind {
         "NOPERM" | "NOAUTH" | "WRONGPASS" | "DENIED" | "WRONGTYPE" | "CROSSSLOT" => {
             BackendErrorKind::Permanent
         }
-        _ if is_missing_permission(text) => BackendErrorKind::Permanent,
+        _ if is_missing_permission(text) || is_unknown_command(text) => BackendErrorKind::Permanent,
         "ERR" if is_full(text) || is_cluster_down(text) || is_slot_moving(text) => {
             BackendErrorKind::Transient
         }

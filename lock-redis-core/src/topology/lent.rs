@@ -11,7 +11,7 @@
 //! two databases. Both connections must also be logged in as the same user.
 
 use std::fmt;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::BoxFuture;
@@ -64,6 +64,9 @@ struct Routes<C: Client> {
 struct Probe<C: Client> {
     routes: Arc<Routes<C>>,
     beside: String,
+    /// Whether our connection is open, and the marker has not reached a primary over the
+    /// application's. A caller whose timeout ends before the probe learns the cause from this.
+    waits_for_application: AtomicBool,
 }
 
 /// The result of a probe that has reached the server.
@@ -120,9 +123,11 @@ impl<C: Client> Lent<C> {
             Reconnecting::new(Probe {
                 routes: Arc::clone(&self.routes),
                 beside: beside.to_owned(),
+                waits_for_application: AtomicBool::new(false),
             })
         })?;
-        Ok(Probed::clone(&*probe.get().await?))
+        let explain = |error| probe.connector().explain(error);
+        Ok(Probed::clone(&*probe.get().await.map_err(explain)?))
     }
 }
 
@@ -191,7 +196,10 @@ impl<C: Client> Connect for Probe<C> {
 
     async fn connect(&self) -> Result<Probed, BackendError> {
         let routes = &*self.routes;
-        match routes.own.connect().await {
+        let connected = routes.own.connect().await;
+        self.waits_for_application
+            .store(connected.is_ok(), Ordering::Relaxed);
+        match connected {
             Err(error) if error.kind() == BackendErrorKind::Permanent => {
                 return Ok(routes.share(&error));
             }
@@ -202,14 +210,18 @@ impl<C: Client> Connect for Probe<C> {
             Owner::fresh(None).map_err(|error| BackendError::transient(error.to_string()))?;
         let marker = format!("{}:probe:{}", self.beside, unique.expose());
         let ttl = milliseconds(routes.own.connect_timeout);
-        if let Err(failure) = routes.send(&["SET", &marker, "probe", "PX", &ttl]).await {
+        let written = routes.send(&["SET", &marker, "probe", "PX", &ttl]).await;
+        let is_stuck = |failure: &Failure| !failure.is_answer() || failure.has_code("READONLY");
+        self.waits_for_application
+            .store(written.as_ref().is_err_and(is_stuck), Ordering::Relaxed);
+        if let Err(failure) = written {
             return match request_to_single_server_failed(&failure).kind() {
                 _ if !failure.is_answer() => Err(not_chosen(&failure)),
                 BackendErrorKind::Permanent => Ok(routes.share(
                     &"the server rejected the test key that fencelock writes to check which \
                       database the client uses",
                 )),
-                _ => Ok(Probed::NotWritable(not_chosen(&failure))),
+                _ => Ok(Probed::NotWritable(self.explain(not_chosen(&failure)))),
             };
         }
         let reason = match self.delete_over_own(&marker).await {
@@ -247,6 +259,18 @@ impl<C: Client> Connect for Probe<C> {
 }
 
 impl<C: Client> Probe<C> {
+    /// Names the application's connection in `error`, if that connection is the cause.
+    fn explain(&self, error: BackendError) -> BackendError {
+        if !self.waits_for_application.load(Ordering::Relaxed) {
+            return error;
+        }
+        error
+            .with_prefix(
+                "cannot check the database over the connection of the application's client",
+            )
+            .with_advice("reconnect that client, or avoid this check by connecting with a URL")
+    }
+
     /// Whether both connections get the same response to `ACL WHOAMI`. The user of the settings may
     /// lack a permission that the marker does not need. A rejection counts as a response, so that
     /// this needs no permission. Since Redis 7.2, it names the user too.

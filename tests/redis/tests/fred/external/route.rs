@@ -172,3 +172,42 @@ async fn a_full_server_is_inspected_and_chooses_no_route() {
     server.cli(&["CONFIG", "SET", "maxmemory", "0"]);
     assert!(!shares(&server, &client, &backend).await);
 }
+
+#[tokio::test]
+async fn a_proxy_without_the_acl_command_gets_our_connections() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let unsupported = Action::inject("-unsupported command 'ACL'\r\n");
+    let questions = proxy.on(Match::command(["ACL"]));
+    questions.always().action(unsupported);
+    let (client, backend) = client_and_backend(&proxy.url()).await;
+    round_trip(&backend).await;
+    assert!(!shares(&server, &client, &backend).await);
+}
+
+#[tokio::test]
+async fn a_silent_or_demoted_connection_of_the_application_is_named_as_the_cause() {
+    let case = async |fault: Action, op_timeout: Duration| {
+        let server = RedisServer::start();
+        let proxy = Proxy::start(server.port()).await;
+        let (client, backend) = client_and_backend(&proxy.url()).await;
+        let mut connections = client.reconnect_rx();
+        let markers = proxy.on(Match::command(["SET"])).always().action(fault);
+        let options = LockOptions::default().with_op_timeout(op_timeout);
+        let lock = Locks::new(backend).lock("k").with_options(options);
+        let (first, ()) = tokio::join!(lock.try_acquire(), markers.reach(1));
+        first.unwrap_err();
+        let error = lock.try_acquire().await.unwrap_err();
+        assert!(error.is_retryable() && !is_unknown(&error), "{error}");
+        let text = printed(&error);
+        assert!(text.contains("application's client"), "{text}");
+        assert!(text.contains("with a URL"), "{text}");
+        assert!(connections.try_recv().is_err(), "the client reconnected");
+    };
+    let demoted = Action::inject("-READONLY You can't write against a read only replica.\r\n");
+    tokio::join!(
+        case(Action::stall_replies(), 200 * MS),
+        case(Action::stall_replies(), 20 * SECOND),
+        case(demoted, 20 * SECOND),
+    );
+}
