@@ -205,9 +205,9 @@ pub(crate) fn to_reply(frame: Resp3Frame) -> Result<Reply, Failure> {
 fn value(frame: Resp3Frame) -> Reply {
     match frame {
         Resp3Frame::Number { data, .. } => Reply::Number(data),
-        Resp3Frame::BlobString { data, .. } | Resp3Frame::SimpleString { data, .. } => {
-            Reply::Text(data.into())
-        }
+        Resp3Frame::BlobString { data, .. }
+        | Resp3Frame::SimpleString { data, .. }
+        | Resp3Frame::VerbatimString { data, .. } => Reply::Text(data.into()),
         Resp3Frame::Array { data, .. } | Resp3Frame::Push { data, .. } => {
             Reply::List(data.into_iter().map(value).collect())
         }

@@ -112,6 +112,11 @@ impl FredBackend {
     /// To let the backend use its own connections, put the database and the credentials into the
     /// `Config` of the application's client.
     ///
+    /// If the server starts to reject the backend's login after the first call, the backend uses
+    /// the client's connection until the login works again, and waiters may have to poll. Each
+    /// request then first sends `CLIENT INFO`, which needs `+client|info`. The request fails unless
+    /// the client is in the database that has the locks.
+    ///
     /// The following rules apply while the backend sends its requests over the connection of the
     /// application's client:
     ///

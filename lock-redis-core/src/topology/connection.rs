@@ -170,6 +170,10 @@ impl<C: Client> ManagedConnection<C> {
         self.0.get().await
     }
 
+    pub(super) fn is_open(&self) -> bool {
+        self.0.current().is_some()
+    }
+
     /// Closes the open connection once its requests have finished.
     pub(super) fn close(&self) {
         if let Some(open) = self.0.current() {

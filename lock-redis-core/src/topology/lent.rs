@@ -9,18 +9,24 @@
 //! application's connection, and deletes it over ours. **Our connections carry requests only after
 //! they have found such a marker,** because otherwise two processes could keep the same lock in
 //! two databases. Both connections must also be logged in as the same user.
+//!
+//! The route never changes. [`fallback`] covers the time in which the server rejects our login.
+
+pub(crate) mod fallback;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use futures_util::future::BoxFuture;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::{Connect, PerRuntime, Reconnecting, boxed, warn};
-use lock_core::backend::{BackendError, BackendErrorKind, Owner};
+use lock_core::backend::{BackendError, BackendErrorKind, Moment, Owner};
 
 use super::connection::not_sent;
+use super::sentinel::Switch;
 use super::{Deployment, Dispatch};
+use crate::connect::endpoint::Address;
 use crate::driver::{ApplicationClient, Client, ExternalConnection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::request_to_single_server_failed;
@@ -51,6 +57,8 @@ pub(crate) struct Lent<C: Client> {
     /// The kit runs one probe for all callers of a runtime, in a task that outlives them. A caller
     /// whose timeout ends first gets a transient error, because its request was not sent.
     probes: PerRuntime<Reconnecting<Probe<C>>>,
+    /// When the server last rejected our login, if the application's connection could take over.
+    rejected_at: Mutex<Option<Moment>>,
 }
 
 struct Routes<C: Client> {
@@ -87,6 +95,7 @@ impl<C: Client> Lent<C> {
                 chosen: OnceLock::new(),
             }),
             probes: PerRuntime::default(),
+            rejected_at: Mutex::default(),
         }
     }
 
@@ -137,14 +146,42 @@ impl<C: Client> ExternalConnection for Lent<C> {
     }
 }
 
-impl<C: Client> Routes<C> {
-    /// Sends a command over the next connected client. With Sentinel, the client must be connected
-    /// to the primary that the sentinels report: a former primary accepts writes for seconds, and
-    /// the client stays connected to it.
+/// One of the application's clients, which was connected when it was chosen.
+struct ChosenClient<'a> {
+    client: &'a dyn ApplicationClient,
+    /// With Sentinel: the primary at that time, and the signal for its change.
+    primary: Option<(Address, Switch)>,
+}
+
+impl ChosenClient<'_> {
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
+        let reply = self.client.send(command).await?;
+        if let Some((primary, switch)) = &self.primary
+            && (switch.has_happened() || self.client.primary().as_ref() != Some(primary))
+        {
+            let text = "the primary changed before the reply arrived";
+            return Err(Failure::new(FailureKind::Timeout, text));
+        }
+        Ok(reply)
+    }
+}
+
+impl<C: Client> Routes<C> {
+    /// Sends a command over the application's connection.
+    async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
+        self.choose_client().await?.send(command).await
+    }
+
+    /// Returns the next connected client. With Sentinel, the client must be connected to the
+    /// primary that the sentinels report: a former primary accepts writes for seconds, and the
+    /// client stays connected to it.
+    async fn choose_client(&self) -> Result<ChosenClient<'_>, Failure> {
         let Some(sentinels) = self.own.sentinels() else {
             let client = self.connected().next().ok_or_else(not_connected)?;
-            return client.send(command).await;
+            return Ok(ChosenClient {
+                client,
+                primary: None,
+            });
         };
         let (primary, switch) = sentinels.named_primary().await?;
         let mut connected = self.connected().peekable();
@@ -158,12 +195,10 @@ impl<C: Client> Routes<C> {
             );
             return Err(Failure::new(FailureKind::NotSent, text));
         };
-        let reply = client.send(command).await?;
-        if switch.has_happened() || !is_at_primary(client) {
-            let text = "the primary changed before the reply arrived";
-            return Err(Failure::new(FailureKind::Timeout, text));
-        }
-        Ok(reply)
+        Ok(ChosenClient {
+            client,
+            primary: Some((primary, switch)),
+        })
     }
 
     /// The connected clients, in round-robin order.

@@ -208,6 +208,18 @@ impl<C: Client> Deployment<C> {
         }
     }
 
+    fn database(&self) -> u32 {
+        match &self.topology {
+            Topology::Server(server) => server.endpoint().database,
+            Topology::Cluster(info) => info.template.database,
+        }
+    }
+
+    /// Whether the current runtime has an open connection to a single server.
+    fn is_connected(&self) -> bool {
+        matches!(self.link().as_deref(), Ok(Link::Server(server)) if server.is_open())
+    }
+
     /// Closes the current runtime's connection to a single server.
     fn disconnect(&self) {
         if let Ok(Link::Server(server)) = self.link().as_deref() {

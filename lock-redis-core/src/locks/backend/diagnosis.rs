@@ -10,7 +10,7 @@ use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner, UNLIMITED,
 };
 
-use super::{Backend, Transport};
+use super::Backend;
 use crate::driver::Client;
 use crate::locks::scripts;
 use crate::reply::Reply;
@@ -22,7 +22,7 @@ impl<C: Client> Backend<C> {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
     pub async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         let mut findings = Vec::new();
-        if let Transport::Lent(lent) = &self.transport {
+        if let Some(lent) = self.lender() {
             if let (false, Ok(beside)) = (lent.has_route(), self.fence(key)) {
                 // The permission check below reports any error.
                 drop(lent.probe(&beside).await);
@@ -30,14 +30,22 @@ impl<C: Client> Backend<C> {
             findings.extend(lent.diagnose());
         }
         if let Some(deployment) = self.deployment() {
-            if let Err(error) = deployment.connect().await {
-                findings.push(Finding::not_connected(&error));
-                // The cause may be that the sentinels belong to different deployments.
-                let hosts = deployment.diagnose_hosts().await.into_iter();
-                findings.extend(hosts.filter(Finding::is_failure));
-                return findings;
-            }
-            findings.push(Finding::passed("connection", format!("{self} responds")));
+            let connected = match self.lender() {
+                Some(lent) => boxed(lent.diagnose_login()).await,
+                None => deployment.connect().await.map(|()| None),
+            };
+            let connection = match connected {
+                Ok(Some(warning)) => warning,
+                Ok(None) => Finding::passed("connection", format!("{self} responds")),
+                Err(error) => {
+                    findings.push(Finding::not_connected(&error));
+                    // The cause may be that the sentinels belong to different deployments.
+                    let hosts = deployment.diagnose_hosts().await.into_iter();
+                    findings.extend(hosts.filter(Finding::is_failure));
+                    return findings;
+                }
+            };
+            findings.push(connection);
             findings.extend(deployment.diagnose_hosts().await);
             findings.push(deployment.diagnose_tls());
         }

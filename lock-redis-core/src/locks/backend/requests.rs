@@ -17,6 +17,7 @@ use crate::reply::Reply;
 use crate::topology::Dispatch;
 use crate::topology::connection::not_sent;
 use crate::topology::lent::Lent;
+use crate::topology::lent::fallback::is_rejected_login;
 
 impl<C: Client> Backend<C> {
     /// Runs a script by its digest, and falls back to its source if the server does not know the
@@ -45,19 +46,20 @@ impl<C: Client> Backend<C> {
         command.extend(["EVALSHA", &script.sha1, &count]);
         command.extend(keys);
         command.extend(args);
-        let mut reply = self.send(keys, &command).await?;
+        let mut reply = self.send(script, keys, &command).await?;
         if let Err(refusal) = &reply
             && refusal.is_no_script()
         {
             let is_resent = refusal.may_be_resent();
             command.splice(..2, ["EVAL", &script.source]);
-            reply = after_refusal(is_resent, self.send(keys, &command).await)?;
+            reply = after_refusal(is_resent, self.send(script, keys, &command).await)?;
         }
         Ok(reply.map_err(|failure| failure.about(keys)))
     }
 
     async fn send(
         &self,
+        script: &Script,
         keys: &[&str],
         command: &[&str],
     ) -> Result<Result<Reply, Failure>, BackendError> {
@@ -69,7 +71,10 @@ impl<C: Client> Backend<C> {
         match self.carrier() {
             Carrier::Own(deployment) => {
                 let key = keys.first().copied().unwrap_or_default();
-                deployment.send_script(key, command).await
+                match self.lender() {
+                    Some(lent) => boxed(lent.send_script(script, key, command)).await,
+                    None => deployment.send_script(key, command).await,
+                }
             }
             Carrier::Application(connection) => Ok(connection.send(command).await),
         }
@@ -77,8 +82,13 @@ impl<C: Client> Backend<C> {
 
     /// The application's client, if the route of its requests is not chosen yet.
     pub(super) fn without_route(&self) -> Option<&Lent<C>> {
+        self.lender().filter(|lent| !lent.has_route())
+    }
+
+    /// The application's client, if the backend has its settings.
+    pub(super) fn lender(&self) -> Option<&Lent<C>> {
         match &self.transport {
-            Transport::Lent(lent) if !lent.has_route() => Some(lent),
+            Transport::Lent(lent) => Some(lent),
             _ => None,
         }
     }
@@ -92,6 +102,7 @@ impl<C: Client> Backend<C> {
             && request.at_most == 1
             && self.native.is_none()
             && self.replicas.is_none()
+ && !self.lender().is_some_and(Lent::delays_login)
             // The first attempt checks the user's permissions.
             && self.rights_checked.load(Ordering::Relaxed)
     }
@@ -110,21 +121,28 @@ impl<C: Client> Backend<C> {
         let (key, ttl) = (request.key.as_str(), milliseconds(request.ttl));
         let set = [vec!["SET", key, request.owner.expose(), "NX", "PX", &ttl]];
         let replies = deployment.send_all(key, &set, Dispatch::Sequential);
-        let reply = replies.await?.into_iter().next();
+        let reply = match replies.await {
+            // Only a script can fall back to the application's connection.
+            Err(error) if self.lender().is_some() && is_rejected_login(&error) => None,
+            replies => replies?.into_iter().next(),
+        };
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
 
-    /// Sends plain commands, not scripts, to a single server.
+    /// Sends plain commands that only read to a single server.
     pub(crate) async fn send_plain(
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
         match self.carrier() {
-            Carrier::Own(deployment) => {
-                deployment
-                    .send_all("", commands, Dispatch::Independent)
-                    .await
-            }
+            Carrier::Own(deployment) => match self.lender() {
+                Some(lent) => lent.send_reads(commands).await,
+                None => {
+                    deployment
+                        .send_all("", commands, Dispatch::Independent)
+                        .await
+                }
+            },
             Carrier::Application(connection) => {
                 Ok(join_all(commands.iter().map(|command| connection.send(command))).await)
             }

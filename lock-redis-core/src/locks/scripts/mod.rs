@@ -26,6 +26,13 @@ impl Script {
         Self { source, sha1 }
     }
 
+    /// Returns this script for `database`, whichever one its connection has selected. `SELECT` in a
+    /// script does not affect the connection. It may be denied, but then the same user cannot move
+    /// the connection either.
+    pub(crate) fn in_database(&self, database: u32) -> Self {
+        Self::new(&[&format!("redis.pcall('SELECT', {database})"), &self.source])
+    }
+
     /// Whether `name`, the first argument of `EVALSHA` or `EVAL`, refers to this script.
     pub(crate) fn is(&self, name: &str) -> bool {
         name == self.sha1 || name == self.source

@@ -1,5 +1,6 @@
 //! Clients that the application made itself, with settings that lock-fred would not choose.
 
+mod rotation;
 mod route;
 mod sentinel;
 mod sharing;

@@ -32,6 +32,27 @@ async fn a_hundred_waiters_on_one_connection_do_not_delay_its_releases() {
     eventually("two connections", async || connections(&server) == 2).await;
 }
 
+#[tokio::test]
+async fn a_lock_survives_a_new_login_of_the_connection() {
+    let server = RedisServer::start();
+    server.add_user("first", "pw", "~* &* +@all");
+    server.add_user("second", "pw", "~* &* +@all");
+    let client = Client::open(server.url_for("first", "pw")).unwrap();
+    let config = lock_redis::redis::AsyncConnectionConfig::new()
+        .set_connection_timeout(None)
+        .set_response_timeout(None);
+    let connection = client.get_multiplexed_async_connection_with_config(&config);
+    let mut connection = connection.await.unwrap();
+    let backend = Backend::from_connection(connection.clone());
+    let mine = owner();
+    take(&backend, &key("held"), &mine).await;
+    let mut login = lock_redis::redis::cmd("AUTH");
+    login.arg("second").arg("pw");
+    login.exec_async(&mut connection).await.unwrap();
+    server.cli(&["ACL", "DELUSER", "first"]);
+    still_held(backend.release(&key("held"), &mine).await);
+}
+
 mod deployments {
     use super::*;
 
