@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
 use crate::subscriber::FredSubscriber;
+use crate::tasks::Tasks;
 use crate::{resolver, sentinel_credentials};
 
 /// How many unread messages a connection buffers.
@@ -277,11 +278,11 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
         resolver::lend(lender, &client).await;
     }
     let mut connected = client.reconnect_rx();
-    let mut driver = AbortOnDrop(client.connect());
+    let mut tasks = Tasks::start(&client);
     tokio::select! {
         biased;
         Ok(_) = connected.recv() => {}
-        result = &mut driver => {
+        result = tasks.ended() => {
             return Err(match result {
                 Ok(Err(error)) => connect_failure(&error),
                 Ok(Ok(())) => Failure::new(FailureKind::Disconnected, "fred stopped before the \
@@ -298,7 +299,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     let (end, ended) = watch::channel(());
     // Ends with the driver, or with the runtime. Aborting it aborts the driver.
     let driver_task = AbortOnDrop(Handle::current().spawn(boxed(async move {
-        drop(driver.await);
+        drop(tasks.ended().await);
         drop(end);
     })));
     let client = client.with_options(&options(server.response_timeout));

@@ -43,6 +43,7 @@ mod hello;
 mod resolver;
 mod sentinel_credentials;
 mod subscriber;
+mod tasks;
 #[cfg(feature = "tls")]
 mod tls;
 #[cfg(all(test, unix))]

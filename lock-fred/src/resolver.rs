@@ -1,7 +1,7 @@
 //! Resolving host names with the resolver of the application's client.
 //!
 //! fred can set a client's resolver, but returns it only through `ClientLike::inner`, which is
-//! hidden from its documentation. No other file of this crate uses that method.
+//! hidden from its documentation. Only this file and `tasks.rs` use that method.
 
 use std::io;
 use std::panic::AssertUnwindSafe;

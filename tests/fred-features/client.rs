@@ -1,5 +1,5 @@
-//! lock-fred, without any of its features, on a client that has TLS, its own resolver, or a
-//! separate password for sentinels.
+//! lock-fred, without any of its features, on a client that has TLS, its own resolver, a
+//! credential provider, or a separate password for sentinels.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use fred::rustls::pki_types::CertificateDer;
 use fred::rustls::pki_types::pem::PemObject;
 use fred::rustls::{ClientConfig, RootCertStore};
 use fred::types::Resolve;
-use fred::types::config::{Server, TlsConnector};
+use fred::types::config::{CredentialProvider, Server, TlsConnector};
 use lock_core::backend::force::Verdict;
 use lock_core::{ForceRelease, LockBackend, LockKey, Locks};
 use lock_fred::FredBackend;
@@ -129,4 +129,37 @@ async fn sentinels_get_their_own_password() {
         password: Some(password.to_owned()),
     };
     assert_works(client(config, None)).await;
+}
+
+#[derive(Debug)]
+struct Refreshed;
+
+#[async_trait::async_trait]
+impl CredentialProvider for Refreshed {
+    async fn fetch(&self, _: Option<&Server>) -> Result<(Option<String>, Option<String>), Error> {
+        Ok((None, Some("pw".to_owned())))
+    }
+
+    fn refresh_interval(&self) -> Option<Duration> {
+        Some(Duration::from_secs(3600))
+    }
+}
+
+#[tokio::test]
+async fn a_dropped_backend_leaves_no_task_that_refreshes_credentials() {
+    let server = RedisOptions::new().with_password("pw").start();
+    let provider = Arc::new(Refreshed);
+    let mut builder = Builder::from_config(Config {
+        server: ServerConfig::new_centralized("127.0.0.1", server.port()),
+        credential_provider: Some(provider.clone()),
+        ..Config::default()
+    });
+    builder.set_policy(ReconnectPolicy::new_constant(0, 10));
+    let client = builder.build().unwrap();
+    let before = Arc::strong_count(&provider);
+    assert_works(client.clone()).await;
+    lock_testkit::eventually("only the application has the provider", async || {
+        Arc::strong_count(&provider) == before
+    })
+    .await;
 }
