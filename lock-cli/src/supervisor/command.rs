@@ -169,7 +169,7 @@ impl Running {
         }
     }
 
-    fn forward(&self, signal: Signal) {
+    fn forward(&mut self, signal: Signal) {
         let is_sent = !self.signal_command_only && self.tree.signal_group(signal);
         // Signaling the group fails if the command has moved to another process group.
         if !is_sent && self.status.is_none() {
@@ -179,7 +179,7 @@ impl Running {
 
     /// Continues the command after this process was continued, and gives it the foreground if this
     /// process has it.
-    fn resume(&self) {
+    fn resume(&mut self) {
         if let Some(terminal) = self.terminal.as_ref().filter(|_| self.status.is_none()) {
             terminal.give_to(self.tree.root);
         }
@@ -192,17 +192,20 @@ impl Running {
             tree::reap_next(&[self.tree.root, self.enforcer.process])
         {
             let signal = |raw: Option<i32>| raw.and_then(Signal::from_named_raw);
-            let terminal = self.terminal.as_mut().filter(|_| process == self.tree.root);
+            // An orphan can have the PID of a child that was reaped earlier.
+            let is_command = process == self.tree.root && self.status.is_none();
+            let is_enforcer = process == self.enforcer.process && self.enforcer.status.is_none();
+            let terminal = self.terminal.as_mut().filter(|_| is_command);
             if let Some(stopped_by) = signal(status.stopping_signal()) {
                 if terminal.is_some_and(|it| it.command_stopped(process, stopped_by)) {
                     self.tree.signal_group(Signal::CONT);
                 }
-            } else if process == self.tree.root {
+            } else if is_command {
                 self.status = Some(ExitStatus::from_raw(status.as_raw()));
                 if let Some(terminal) = terminal {
                     terminal.command_ended(process, signal(status.terminating_signal()));
                 }
-            } else if process == self.enforcer.process {
+            } else if is_enforcer {
                 self.enforcer.status = Some(ExitStatus::from_raw(status.as_raw()));
             }
         }

@@ -186,8 +186,11 @@ pub(crate) fn run(enforce: &Enforce) -> u8 {
                 if let Message::Group(id, started) = message
                     && let Some(command) = Pid::from_raw(id)
                 {
-                    order.watch(command);
-                    tree = Some(Tree::new(command, started, run));
+                    let tree = tree.insert(Tree::new(command, started, run));
+                    // The replacement of a killed enforcer can start after the command has exited.
+                    if tree.check_root() {
+                        order.watch(command);
+                    }
                 }
                 if let (Message::Session(id), Some(tree)) = (message, &mut tree) {
                     tree.sessions.insert(id);

@@ -9,10 +9,13 @@
 //! | with a living parent | that parent |
 //! | that is an orphan | its new parent: `fencelock run` is a subreaper |
 //! | after `run` was killed | a variable in its environment, or an earlier search |
-//! | under `su -c` and the like | its session, which [`Tree::follow_sessions`] has found |
+//! | under `su -c` and the like | the same, once [`Tree::follow_sessions`] has found its session. After `run` was killed, by that session alone |
 //!
 //! While the job runs, a [`Search::Quick`] keeps the known members up to date. Each decision about
 //! the end of the job uses a [`Search::Full`].
+//!
+//! The system reuses an ID as soon as no process, group or session has it. So a remembered process
+//! has a start time, and a group or a session is forgotten once it is empty.
 
 use std::collections::HashSet;
 use std::fs;
@@ -27,7 +30,8 @@ use super::process::Process;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
     /// Among the descendants of `fencelock run`. This can miss a process, so it forgets neither a
-    /// living member nor a session. It becomes a full search if the descendants cannot be read.
+    /// living member nor a session. It becomes a full search if the descendants cannot be read,
+    /// or if one of the job's sessions seems to have ended.
     Quick,
     /// Among all processes of the machine.
     Full,
@@ -37,6 +41,8 @@ pub(crate) enum Search {
 pub(crate) struct Tree {
     /// The command, and its group.
     pub(crate) root: Pid,
+    /// Whether the command and its group are gone, so that `root` may name an unrelated process.
+    is_root_stale: bool,
     /// When the command started, in clock ticks since boot. `None` without a usable `/proc`.
     pub(crate) started: Option<u64>,
     /// The PID of `fencelock run`. `None` once it is gone.
@@ -86,6 +92,7 @@ impl Tree {
     pub(crate) fn new(root: Pid, started: Option<u64>, reaper: Option<Pid>) -> Self {
         Self {
             root,
+            is_root_stale: false,
             started,
             reaper,
             sessions: HashSet::new(),
@@ -103,9 +110,30 @@ impl Tree {
         ))
     }
 
+    /// Checks whether `root` still names the command or its group. Once false, it stays false. The
+    /// rest of the job can outlive both by the grace period, or by hours if it cannot be killed.
+    pub(crate) fn check_root(&mut self) -> bool {
+        let is_reused = |started| {
+            Process::read(self.root.as_raw_nonzero().get())
+                .is_some_and(|process| process.started != started)
+        };
+        let is_unused = process::test_kill_process(self.root) == Err(Errno::SRCH)
+            && process::test_kill_process_group(self.root) == Err(Errno::SRCH);
+        self.is_root_stale |= is_unused || self.started.is_some_and(is_reused);
+        !self.is_root_stale
+    }
+
+    /// Tests whether the command's group exists and may be signaled. Call it after a search.
+    fn test_group(&self) -> Result<(), Errno> {
+        if self.is_root_stale {
+            return Err(Errno::SRCH);
+        }
+        process::test_kill_process_group(self.root)
+    }
+
     /// Signals the command's group, as a terminal does. Returns false if there is no such group.
-    pub(crate) fn signal_group(&self, signal: Signal) -> bool {
-        process::kill_process_group(self.root, signal).is_ok()
+    pub(crate) fn signal_group(&mut self, signal: Signal) -> bool {
+        self.check_root() && process::kill_process_group(self.root, signal).is_ok()
     }
 
     /// Signals the command alone. It must not be reaped yet.
@@ -127,7 +155,7 @@ impl Tree {
     }
 
     /// Signals the command's group, and the other members of the last search.
-    pub(crate) fn signal_known(&self, signal: Signal) {
+    pub(crate) fn signal_known(&mut self, signal: Signal) {
         self.signal_group(signal);
         let others = self.known.iter().filter_map(|(id, started)| {
             Process::read(*id).filter(|it| it.started == *started && !self.has_in_group(it))
@@ -144,7 +172,7 @@ impl Tree {
             let members = self.members();
             // `/proc` may be missing, or hide the processes of other users.
             let is_group_known = members.iter().any(|it| self.has_in_group(it))
-                || process::test_kill_process_group(self.root) == Err(Errno::SRCH);
+                || self.test_group() == Err(Errno::SRCH);
             is_group_known && members.iter().all(|it| it.is_zombie)
         })
     }
@@ -156,7 +184,7 @@ impl Tree {
         let what = match members.rfind(|it| process::test_kill_process(*it) == Err(Errno::PERM)) {
             Some(member) => format!("process {}", member.as_raw_nonzero()),
             // `/proc` may be missing, or hide the processes of other users.
-            None if process::test_kill_process_group(self.root) == Err(Errno::PERM) => {
+            None if self.test_group() == Err(Errno::PERM) => {
                 format!("process group {}", self.root.as_raw_nonzero())
             }
             None => return None,
@@ -207,17 +235,25 @@ impl Tree {
     }
 
     fn has_in_group(&self, process: &Process) -> bool {
-        process.group == self.root.as_raw_nonzero().get()
+        !self.is_root_stale && process.group == self.root.as_raw_nonzero().get()
     }
 
     /// The descendants of `fencelock run` for a quick search, or `None` if a full one is needed.
     fn descendants(&self, search: Search) -> Option<Vec<Process>> {
         self.started.filter(|_| search == Search::Quick)?;
-        Process::descendants_of(self.reaper?.as_raw_nonzero().get())
+        let descendants = Process::descendants_of(self.reaper?.as_raw_nonzero().get())?;
+        let is_in_use = |session: &i32| {
+            descendants
+                .iter()
+                .any(|process| process.session == *session)
+        };
+        self.sessions.iter().all(is_in_use).then_some(descendants)
     }
 
     /// The quick search: returns the members among `descendants`, and adds them to the known ones.
     fn add_members(&mut self, descendants: &[Process]) -> Vec<Process> {
+        self.check_root();
+        self.seemed_empty.clear();
         let is_watched = self.watched_sessions();
         let candidates = descendants.iter().filter(|it| is_watched(it.session));
         let members = self.members_among(candidates.copied());
@@ -234,6 +270,7 @@ impl Tree {
 
     /// The full search: returns all members, and forgets the other processes and sessions.
     fn members(&mut self) -> Vec<Process> {
+        self.check_root();
         if self.started.is_none() {
             return Vec::new();
         }
@@ -280,11 +317,7 @@ impl Tree {
         let root = self
             .started
             .map(|started| (self.root.as_raw_nonzero().get(), started));
-        if self.has_in_group(process)
-            || self.sessions.contains(&process.session)
-            || root == Some(identity)
-            || self.known.contains(&identity)
-        {
+        if self.has_in_group(process) || root == Some(identity) || self.known.contains(&identity) {
             return true;
         }
         match self.reaper.map(|it| it.as_raw_nonzero().get()) {
@@ -294,6 +327,9 @@ impl Tree {
                     && getpgid(Some(unistd::Pid::from_raw(reaper)))
                         != Ok(unistd::Pid::from_raw(process.group))
             }
+            // The session's ID may have been reused since the last search. So it only counts when
+            // no reaper is left whose descendants could be told from other processes.
+            None if self.sessions.contains(&process.session) => true,
             None => self.marker().is_some_and(|(name, value)| {
                 let marker = format!("{name}={value}");
                 process
@@ -354,17 +390,21 @@ mod tests {
         let mut tree = Tree::new(root_id, Some(root.started), Some(Pid::from_child(&run)));
         let has_lists = tree.descendants(Search::Quick).is_some();
         tree.known = HashSet::from([(outsider.id, outsider.started), (step.id, 0)]);
+        // A session that is in use needs no full search.
+        tree.sessions.insert(step.session);
+        tree.follow_sessions(Search::Quick);
+        let known = tree.known.clone();
         tree.sessions.insert(i32::MAX);
-        for _ in 0..3 {
-            tree.follow_sessions(Search::Quick);
+        for _ in 0..2 {
+            tree.remember_members(Search::Quick);
         }
         tree.signal_group(Signal::KILL);
         run.wait().unwrap();
         let mut expected = HashSet::from([root, step].map(|it| (it.id, it.started)));
-        // A kernel without the lists of children gets full searches, which forget both.
+        // A kernel without the lists of children gets full searches, which forget the outsider.
         expected.extend(has_lists.then_some((outsider.id, outsider.started)));
-        assert!(tree.known.is_superset(&expected) && !tree.known.contains(&(step.id, 0)));
-        assert_eq!(tree.sessions.contains(&i32::MAX), has_lists);
+        assert!(known.is_superset(&expected) && !known.contains(&(step.id, 0)));
+        assert_eq!(tree.sessions, HashSet::from([step.session]));
     }
 
     #[test]

@@ -32,6 +32,8 @@ mod mongodb;
 mod once_per;
 mod operator;
 mod periods;
+#[cfg(target_os = "linux")]
+mod pid_reuse;
 mod postgres;
 mod quorum;
 #[cfg(all(feature = "azure", feature = "kubernetes", feature = "s3"))]

@@ -78,7 +78,7 @@ fn a_process_that_outlasts_the_grace_is_ended_with_a_warning() {
 }
 
 /// Starts `script` in new namespaces. `None` if the test is skipped.
-fn in_container(stage: &Stage, script: &str) -> Option<Tool> {
+pub(crate) fn in_container(stage: &Stage, script: &str) -> Option<Tool> {
     let container = |script: &str| {
         let mut unshare = Command::new("unshare");
         unshare
