@@ -166,6 +166,8 @@ If the lock is lost:
   old can escape if it runs under su or has cleared its environment.
 
 Waiting for the lock:
+  If standard error is a terminal, fencelock says why it waits. Under cron, it waits silently.
+
   Commands get the lock in FIFO order. So a command with --shared also waits behind an earlier
   command that needs the lock exclusively. There is no FIFO order on a quorum, on MongoDB, on
   Kubernetes, on an object store, on Redis without the permissions for the queue, on PostgreSQL
@@ -350,8 +352,8 @@ JSON fields of a job:
   out_of_starts  true if that period has used all its starts without a success
 
 The fields latest, running, last_success, last_failure and last_start are null or an event:
-  state          running, done, failed or skipped. For a job with --any-result that an older
-                 version ran, it is started
+  state          running, done, failed or skipped. It is started if a job with --any-result has
+                 recorded nothing else: it crashed early, or an older version ran it
   cause          exit_code, signal, error, panic, lost, held_too_long, cancelled, no_result or busy
   exit_code      the exit code, if that is the cause
   signal         the number of the signal, if that is the cause

@@ -1,6 +1,7 @@
 //! Acquires the locks of `fencelock run`, and releases them or uses up their period at the end.
 
 use std::io::{self, IsTerminal as _};
+use std::pin::pin;
 use std::slice;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ const RENEWALS_PER_TTL: u32 = 10;
 
 /// The minimum timeout for checking whether an outer `fencelock run` holds the lock.
 const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// On a terminal, a wait for a busy lock is explained after this time.
+const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// A start within this time before the end of its period was probably meant for the next one.
 const EARLY_START: Duration = Duration::from_secs(5);
@@ -105,18 +109,16 @@ pub(crate) async fn acquire(
         false => log::step(&text),
     };
     let mut result = None;
+    let mut notice = None;
     let is_watched = io::stderr().is_terminal();
-    if waits && (run.leads || log::is_verbose() || is_watched) {
+    let is_logged = run.leads || log::is_verbose();
+    if waits && (is_logged || is_watched) {
         match take(store, run, period, false).await {
             Err(error) if error.is_retryable() && !error.is_busy() && is_watched => {
                 log::say(&format_args!("waiting for the store: {error}"));
             }
-            Err(error) if error.is_retryable() => tell(match error.holder() {
-                // This process may not know yet that its lost lock is released.
-                Some(holder) if *holder == Holder::new() => "waiting for the lock".to_owned(),
-                Some(holder) => format!("waiting for the lock, which is {holder}"),
-                None => "waiting for the store".to_owned(),
-            }),
+            Err(error) if error.is_retryable() && is_logged => tell(reason_to_wait(&error)),
+            Err(error) if error.is_retryable() => notice = Some(reason_to_wait(&error)),
             // Go on to wait: `acquire` retries a rejection if the store has accepted this process
             // before.
             Err(LockError::Backend { .. }) if run.leads => {}
@@ -125,7 +127,7 @@ pub(crate) async fn acquire(
     }
     let result = match result {
         Some(first) => first,
-        None => take(store, run, period, waits).await,
+        None => with_notice(pin!(take(store, run, period, waits)), notice).await,
     };
     match (result, outer, period) {
         (Ok(Some(held)), ..) => {
@@ -173,6 +175,28 @@ pub(crate) async fn acquire(
         (Err(busy), None, Some(period)) => Err(busy_job(store, run, period, &busy).await),
         (Err(busy), None, None) => Err(Failure::new(run.busy_code, busy.to_string())),
     }
+}
+
+fn reason_to_wait(error: &LockError) -> String {
+    match error.holder() {
+        // This process may not know yet that its lost lock is released.
+        Some(holder) if *holder == Holder::new() => "waiting for the lock".to_owned(),
+        Some(holder) => format!("waiting for the lock, which is {holder}"),
+        None => "waiting for the store".to_owned(),
+    }
+}
+
+/// Awaits `wait`, and prints `notice` if that takes longer than [`SILENT_WAIT`].
+async fn with_notice<F: Future + Unpin>(mut wait: F, notice: Option<String>) -> F::Output {
+    if let Some(notice) = notice {
+        if let Ok(output) = timeout(SILENT_WAIT, &mut wait).await {
+            return output;
+        }
+        // An attempt may be in flight, so a terminal that is paused must not block this process.
+        log::stop_waiting();
+        log::say(&notice);
+    }
+    wait.await
 }
 
 /// One of the locks that an outer `fencelock` holds.
