@@ -25,7 +25,8 @@ impl Database {
                 Finding::passed("table", "the table fencelock exists"),
                 migration(layout),
                 self.diagnose_rights().await.unwrap_or_else(|error| {
-                    let advice = "check that the user has SELECT, INSERT and UPDATE on the table";
+                    let advice =
+                        "check that the user has SELECT, INSERT, UPDATE and DELETE on the table";
                     Finding::new("rights", Verdict::Unknown, error, advice)
                 }),
             ]),

@@ -139,9 +139,9 @@ impl Refusal {
             .with_cause(is_denied.then_some(BackendErrorCause::Permission));
         let error = match self.code.as_str() {
             code::UNDEFINED_TABLE => missing_table(message),
-            code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => {
-                error.with_advice("the user needs SELECT, INSERT and UPDATE on the table fencelock")
-            }
+            code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => error.with_advice(
+                "the user needs SELECT, INSERT, UPDATE and DELETE on the table fencelock",
+            ),
             _ => error,
         };
         // A session can end after its commit, and a pooler can lose its own connection.

@@ -173,6 +173,13 @@ impl<'a> Target<'a> {
             }));
         }
         let Some(kind) = kind else {
+            let corrected = url.replacen(":/", "://", 1);
+            let mut beginnings = kinds.iter().flat_map(|kind| kind.beginnings);
+            if let Some(known) = beginnings.find(|known| corrected.starts_with(**known)) {
+                return Err(invalid(format!(
+                    "invalid URL: two slashes must follow the scheme, as in {known}"
+                )));
+            }
             return Err(settings.refuse("invalid URL: the scheme is unknown:"));
         };
         if !settings.allows(kind) {

@@ -201,6 +201,16 @@ fn failure(key: &LockKey, error: BackendError) -> Failure {
     ))
 }
 
+/// Describes a holder with the number that `--if-token` compares: the highest token of its grant.
+/// The store does not report whether the grant has other tokens.
+fn describe_holder(holder: &Holder) -> String {
+    let text = describe(Some(&holder.clone().with_fencing(None)));
+    match holder.fencing {
+        Some(token) => format!("{text}, highest fencing token {token}"),
+        None => text,
+    }
+}
+
 /// Prints the outcome, or returns an error if no holder matched.
 fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
     let forced = match outcome {
@@ -210,7 +220,7 @@ fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
             let message = format!(
                 "the lock was not released, because no holder matches --label or --if-token: the \
                  lock is {}. `fencelock status --all` shows each holder",
-                describe(Some(holder))
+                describe_holder(holder)
             );
             return Err(Failure::new(exit::BUSY, message));
         }
@@ -221,7 +231,7 @@ fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
         (None, 1) => "1 other holder remains, so the fencing token stays valid".into(),
         (None, count) => format!("{count} other holders remain, so the fencing token stays valid"),
     };
-    let mut lines = forced.holders.iter().map(|holder| describe(Some(holder)));
+    let mut lines = forced.holders.iter().map(describe_holder);
     lines.try_for_each(|holder| print_line(&format!("released; it was {holder}; {fenced}")))
 }
 

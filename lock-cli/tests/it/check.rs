@@ -141,6 +141,7 @@ fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
         "{text}"
     );
     operator.sees("status --all --key k", 0, &["free"]);
+    operator.sees("run --key k -- true", 69, &["INSERT, UPDATE and DELETE"]);
     operator.sql("GRANT INSERT, UPDATE ON fencelock TO app");
     checked(
         &operator,

@@ -100,10 +100,11 @@ fn a_token_spares_the_next_holder(operator: &Operator) {
         "release --force --key k --if-token {}",
         operator.token("old")
     );
+    let token = format!("highest fencing token {};", operator.token("old"));
     operator.sees(
         &release,
         0,
-        &["released; it was held by \"old\"", "are stale"],
+        &["released; it was held by \"old\"", &token, "are stale"],
     );
     assert!(operator.token("next") > operator.token("old"));
     operator.sees(&release, 75, &["not released", "\"next\""]);

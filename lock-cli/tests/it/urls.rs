@@ -195,6 +195,9 @@ fn a_url_may_come_from_a_file_that_an_editor_has_saved() {
     for (url, advice) in [
         (" ", "the store's URL is missing"),
         ("gopher://localhost", "the scheme is unknown: use redis://"),
+        ("redis:/localhost", "two slashes"),
+        ("postgres:/localhost", "two slashes"),
+        ("redis:6379", "the scheme is missing"),
         ("memory://", "do not exclude other processes"),
     ] {
         let refused = status(url);

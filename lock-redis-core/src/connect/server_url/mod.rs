@@ -55,10 +55,15 @@ pub(crate) fn parse<S: Clone>(
     let (scheme, rest) = url.trim().split_once(':').ok_or_else(no_scheme)?;
     let rest = match rest.strip_prefix("//") {
         Some(rest) => rest,
-        // `unix:/run/redis.sock`
-        None if rest.starts_with('/') && matches!(parse_scheme(scheme), Ok((Kind::Unix, _))) => {
-            rest
-        }
+        None if rest.starts_with('/') => match parse_scheme(scheme)? {
+            // `unix:/run/redis.sock`
+            (Kind::Unix, _) => rest,
+            _ => {
+                return Err(invalid_url(
+                    "two slashes must follow the scheme, as in redis://",
+                ));
+            }
+        },
         None => return Err(no_scheme()),
     };
     let (kind, tls) = parse_scheme(scheme)?;

@@ -151,7 +151,7 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
         ("../secret", "scheme is missing"),
         ("secret:6379", "scheme is missing"),
         ("127.0.0.1:6379", "scheme is missing"),
-        ("redis:/h", "scheme is missing"),
+        ("redis:/h", "two slashes"),
         ("unix:secret", "scheme is missing"),
         ("secret://h", "scheme is unknown"),
         ("http://:secret@h", "scheme is unknown"),
