@@ -13,8 +13,7 @@ use crate::runtime::timer;
 /// A background task is dropped after this time.
 pub(super) const TASK_LIMIT: Duration = Duration::from_secs(5);
 
-/// The maximum number of tasks in one set. Further tasks are dropped, so an entry that they would
-/// release expires with its ttl.
+/// The maximum number of tasks in one set. Further tasks are dropped.
 const MAX_TASKS: usize = 4096;
 
 /// A bounded set of tasks. Each task holds a receiver of the channel, so the number of receivers is
@@ -45,11 +44,12 @@ impl Background {
                 ..Caller::current()
             };
             runtime.spawn(async move {
+                // Declared first and so dropped last, because dropping `task` can start a release.
+                let _counted = counted;
                 let task = pin!(task);
                 if timer::timeout(TASK_LIMIT, caller.run(task)).await.is_none() {
                     on_timeout();
                 }
-                drop(counted);
             });
         }
     }

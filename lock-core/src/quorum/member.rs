@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::answer::Answer;
 use super::background::{Background, TASK_LIMIT};
 use super::calls::Calls;
+use super::entries::{Entries, Release};
 use super::health::{Health, MIN_PATIENCE, is_lasting};
 use super::independence::Independence;
 use super::owners::ActiveOwner;
@@ -25,7 +26,7 @@ use crate::types::owner::Owner;
 const MAX_BACKLOG: usize = 1000;
 
 /// An unresponsive member with this many background requests gets no further renewals and releases.
-/// The limit is higher than [`MAX_BACKLOG`], so that each attempt that was sent can be released.
+/// The limit is higher than [`MAX_BACKLOG`], to leave room for the releases of sent attempts.
 const MAX_BACKLOG_FOR_ENTRIES: usize = 2 * MAX_BACKLOG;
 
 /// The delays before the retries of a failed release.
@@ -44,7 +45,8 @@ pub(super) struct Member {
     pub(super) capabilities: Capabilities,
     pub(super) health: Health,
     /// The requests for which no caller waits any more.
-    pub(super) background: Background,
+    background: Background,
+    entries: Entries,
     shortenings: Shortenings,
     independence: Independence,
 }
@@ -70,11 +72,16 @@ pub(super) struct Renewal {
 struct PendingEntry<'a> {
     member: &'a Arc<Member>,
     owner: &'a ActiveOwner,
+    ttl: Duration,
+    has_response: bool,
 }
 
 impl Drop for PendingEntry<'_> {
     fn drop(&mut self) {
-        let Self { member, owner } = *self;
+        let Self { member, owner, .. } = *self;
+        member
+            .entries
+            .add(owner.id().clone(), self.ttl, !self.has_response);
         if owner.is_released() {
             let (key, owner) = (owner.key().clone(), owner.owner().clone());
             member.finish_later(Arc::clone(member).release(key, owner));
@@ -103,6 +110,7 @@ impl Member {
             capabilities: backend.capabilities(),
             backend,
             background: Background::default(),
+            entries: Entries::default(),
             shortenings: Shortenings::default(),
             independence,
         }
@@ -126,11 +134,14 @@ impl Member {
         if let Some(waiter) = &waiter {
             (request.place, request.max_silence) = (waiter.place.as_ref(), waiter.max_silence);
         }
-        let pending = PendingEntry {
+        let mut pending = PendingEntry {
             member: &self,
             owner: &owner,
+            ttl,
+            has_response: false,
         };
         let answer = self.send(self.backend.try_acquire(request)).await;
+        pending.has_response = answer.is_ok();
         if !self.may_have_entry(&answer) {
             std::mem::forget(pending);
         }
@@ -149,6 +160,10 @@ impl Member {
         self: Arc<Self>,
         batch: Arc<[Renewal]>,
     ) -> Vec<Result<Ownership, BackendError>> {
+        // A lock that is kept gets no release, so it is not tracked for its whole period.
+        for renewal in batch.iter().filter(|renewal| renewal.how == Renew::AtLeast) {
+            self.entries.renew(renewal.owner.id(), renewal.ttl);
+        }
         let requests: Vec<_> = batch.iter().map(Renewal::request).collect();
         let send = self.send_renewals(&requests);
         self.shortenings.track(&requests, send).await
@@ -210,29 +225,69 @@ impl Member {
 
     /// Releases an entry. If the release fails but may succeed later, it is retried in the
     /// background.
-    pub(super) async fn release(
+    pub(super) fn release(
         self: Arc<Self>,
         key: LockKey,
         owner: Owner,
-    ) -> Result<Ownership, BackendError> {
-        self.check_backlog(MAX_BACKLOG_FOR_ENTRIES)?;
-        let answer = self.send(self.backend.release(&key, &owner)).await;
-        if answer.as_ref().is_err_and(|error| !is_lasting(error)) && self.health.was_reached() {
-            self.background
-                .run(Arc::clone(&self).repeat_release(key, owner));
+    ) -> impl Future<Output = Result<Ownership, BackendError>> {
+        // Outside the future, which may be dropped before its first poll.
+        let mut release = self.entries.begin_release((key, owner));
+        async move {
+            self.check_backlog(MAX_BACKLOG_FOR_ENTRIES)?;
+            let answer = self.send_release(&mut release).await;
+            if answer.as_ref().is_err_and(|error| !is_lasting(error)) && self.health.was_reached() {
+                self.background
+                    .run(Arc::clone(&self).repeat_release(release));
+            }
+            answer
         }
-        answer
     }
 
-    async fn repeat_release(self: Arc<Self>, key: LockKey, owner: Owner) {
+    async fn repeat_release(self: Arc<Self>, mut release: Release) {
         for pause in RELEASE_PAUSES {
             if !pause.is_zero() {
                 timer::sleep(pause).await;
             }
-            let release = boxed(self.send(self.backend.release(&key, &owner)));
-            if let Some(Ok(_)) = timer::timeout(RELEASE_LIMIT, release).await {
+            let request = boxed(self.send_release(&mut release));
+            if let Some(Ok(_)) = timer::timeout(RELEASE_LIMIT, request).await {
                 return;
             }
+        }
+    }
+
+    async fn send_release(&self, release: &mut Release) -> Result<Ownership, BackendError> {
+        let (key, owner) = &release.id;
+        let response = self.send(self.backend.release(key, owner)).await;
+        release.record(&response);
+        response
+    }
+
+    /// Waits for the background requests, and repeats the releases that the member has missed.
+    pub(super) async fn idle(self: &Arc<Self>) {
+        self.background.idle().await;
+        self.repeat_missed_releases().await;
+        if self.capabilities.background {
+            self.backend.idle().await;
+        }
+    }
+
+    /// Gives up as soon as the member is unresponsive, so that a dead one delays no shutdown.
+    async fn repeat_missed_releases(self: &Arc<Self>) {
+        let mut missed = self.entries.left_behind().into_iter();
+        let mut is_idle = true;
+        loop {
+            let timeout = self.health.time_to_answer();
+            if timeout.is_zero() || is_idle && missed.as_slice().is_empty() {
+                return;
+            }
+            if is_idle {
+                for (key, owner) in missed.by_ref().take(MAX_BACKLOG) {
+                    self.finish_later(Arc::clone(self).release(key, owner));
+                }
+            }
+            is_idle = timer::timeout(timeout, boxed(self.background.idle()))
+                .await
+                .is_some();
         }
     }
 

@@ -21,6 +21,7 @@
 //! | `repair.rs` | restoring entries that members have lost |
 //! | `shortenings.rs` | late requests that could undo a renewal |
 //! | `owners.rs` | late requests that a release must not miss |
+//! | `entries.rs` | the entries whose release a member has missed |
 //! | `wakeups.rs` | waking waiters |
 //! | `requests.rs`, `calls.rs` | asking several members, and how long to wait for them |
 //! | `group.rs` | all members: how many form a majority, and which are slow |
@@ -46,6 +47,7 @@ mod answer;
 mod background;
 mod calls;
 mod contention;
+mod entries;
 mod gate;
 mod group;
 mod health;
@@ -63,6 +65,7 @@ mod tally;
 mod wakeups;
 
 use background::Background;
+use calls::Calls;
 use contention::Contention;
 use group::Group;
 use owners::ActiveOwners;
@@ -114,6 +117,7 @@ use wakeups::QuorumWakeups;
 /// | whether a holder has a majority depends on stores that do not respond | `status` returns a transient error |
 /// | a store is slow | a call waits for it only if the result depends on it. Its requests continue in the background, and [`Locks::shutdown`](crate::Locks::shutdown) waits for them |
 /// | a store does not respond | it gets at most about 2,000 requests in 5 s, and further requests go only to the other stores. A shutdown can take its whole limit of 5 s |
+/// | a store has missed releases | a shutdown repeats them if the store has responded again. Otherwise the entries expire with their ttl, and the shutdown can still return `true` |
 /// | a minority of the stores fails | locks and `status` work. With the feature `tracing`, the log warns about each failing store once a minute |
 ///
 /// # What it cannot do
@@ -243,12 +247,12 @@ impl LockBackend for Quorum {
     async fn idle(&self) {
         // Repairs come first, because a repair can start background requests to the members.
         self.repairs.idle().await;
-        for member in self.members.iter() {
-            member.background.idle().await;
-            if member.capabilities.background {
-                member.backend.idle().await;
-            }
+        // Concurrently, so that a dead member does not use up the time of the others.
+        let mut calls = Calls::new();
+        for (index, member) in self.members.iter().enumerate() {
+            calls.push(index, member.idle());
         }
+        calls.finish().await;
     }
 }
 

@@ -15,7 +15,7 @@ use crate::types::owner::Owner;
 #[derive(Default)]
 pub(super) struct ActiveOwners(Mutex<HashMap<Id, Weak<ActiveOwner>>>);
 
-type Id = (LockKey, Owner);
+pub(super) type Id = (LockKey, Owner);
 
 /// One owner of a lock. All requests that can create an entry for this owner share the value.
 pub(super) struct ActiveOwner {
@@ -69,6 +69,10 @@ impl ActiveOwners {
 }
 
 impl ActiveOwner {
+    pub(super) const fn id(&self) -> &Id {
+        &self.id
+    }
+
     pub(super) const fn key(&self) -> &LockKey {
         &self.id.0
     }

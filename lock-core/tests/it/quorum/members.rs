@@ -5,7 +5,7 @@ use lock_testkit::{Effect, Op};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
-fn all_ops(store: &Scripted, effect: &Effect) {
+pub(super) fn all_ops(store: &Scripted, effect: &Effect) {
     for op in Op::ALL {
         store.on(op).always(effect.clone());
     }

@@ -13,6 +13,7 @@ mod attempts;
 mod late_copies;
 mod members;
 mod renewals;
+mod shutdown;
 mod simulation;
 mod waiting;
 
