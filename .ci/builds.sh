@@ -104,7 +104,7 @@ packages() {
         sed -n '/^\[profile/,$p' Cargo.toml
     } >"$folder/Cargo.toml"
     cp Cargo.lock "$folder"
-    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837 20176c1; do
+    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837 20176c1 51a18ad; do
         released_programs "$name" "$folder"
     done
     # With the features and profiles of the documentation, so that no dependency is built again.

@@ -3,6 +3,7 @@
 
 mod migrated;
 mod parked;
+mod polling;
 mod queued;
 mod released;
 

@@ -75,7 +75,7 @@ async fn a_released_holder_passes_the_lock_to_todays_parked_attempt() {
     assert_eq!(attempt(&stage, 1, LATE).await, None);
 }
 
-/// Version 0.1.5 added this lock, and `docs/formats.md` names its `classid`.
+/// Commit 51a18ad added this lock, and `docs/formats.md` names its `classid`.
 #[tokio::test]
 async fn the_listener_of_a_parked_waiter_holds_an_advisory_lock_of_the_documented_class() {
     let (stage, _) = held_by_released().await;

@@ -1,4 +1,4 @@
-//! The formats that df5f7b8, fe7698c, 6c28837, 20176c1 and version 0.1.5 added, as frozen literals.
+//! The formats that df5f7b8, fe7698c, 6c28837, 20176c1 and 51a18ad added, as frozen literals.
 //! Today's version must understand them, and must write each field that those versions read.
 
 mod candidates;
