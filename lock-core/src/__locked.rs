@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::api::guard::LockGuard;
@@ -75,20 +76,21 @@ pub async fn acquire_once(
     job?.acquire().await
 }
 
-/// Runs the body until it is done or the lock is lost.
+/// Runs the body until it is done or the lock is lost. The macro passes a pinned reference, so that
+/// the body is stored once. Older versions of lock-macros pass the body itself.
 pub async fn run<F: Future>(guard: &LockGuard, body: F) -> Result<F::Output, LockError> {
-    guard.run_until_lost(body).await
+    guard.run_until_lost(pin!(body)).await
 }
 
 /// Like [`run`], for a function with `once_per`.
 #[cfg(feature = "calendar")]
 pub async fn run_once<F: Future>(guard: &PeriodGuard, body: F) -> Result<F::Output, LockError> {
-    guard.run_body(body).await
+    guard.run_body(pin!(body)).await
 }
 
 /// Runs the body until it is done or one of the locks is lost.
 pub async fn run_all<F: Future>(guard: &LockSetGuard, body: F) -> Result<F::Output, LockError> {
-    guard.run_until_lost(body).await
+    guard.run_until_lost(pin!(body)).await
 }
 
 /// Releases the lock, or keeps it until `period` after the grant if the body has not failed.

@@ -59,8 +59,17 @@ fn under_lock(
     body: &TokenStream,
 ) -> Result<TokenStream> {
     let support = support(arguments);
-    let [returns, lock, guard, error, outcome, failed, finished] = [
-        "returns", "lock", "guard", "error", "outcome", "failed", "finished",
+    let [
+        returns,
+        lock,
+        guard,
+        error,
+        future,
+        outcome,
+        failed,
+        finished,
+    ] = [
+        "returns", "lock", "guard", "error", "future", "outcome", "failed", "finished",
     ]
     .map(internal);
     let known = function.arguments();
@@ -110,14 +119,14 @@ fn under_lock(
             ::core::result::Result::Err(#error) => return #returns.refused(#error),
         };
         #[allow(unused_braces)]
-        let #outcome = {
+        let #future = {
             let #guard = &#guard;
-            #support::#run(#guard, async move {
+            async move {
                 #(#guard_for_body)*
                 #body
-            })
+            }
         };
-        let #outcome = #outcome.await;
+        let #outcome = #support::#run(&#guard, ::core::pin::pin!(#future)).await;
         let #failed = #returns.failed(&#outcome);
         let #finished = #support::#finish(#guard, #failed, #period).await;
         #returns.output(#outcome, #finished)

@@ -17,6 +17,7 @@ mod any;
 mod bank;
 #[cfg(all(feature = "blocking", feature = "redis", unix))]
 mod blocking;
+mod bodies;
 mod candidate;
 mod captures;
 #[cfg(all(feature = "files", unix))]

@@ -1,19 +1,29 @@
 //! The code that runs under a lock, and is dropped when the lock is lost.
+//!
+//! A body can be large, so it is stored only once. An `async fn` that takes a future by value has
+//! room for it twice: as its argument, and where it is pinned. Nested calls multiply that. So the
+//! function that creates a body pins it, and passes a reference to [`run_while_held`]. A body that
+//! the application has created is pinned in [`OwnedBody`].
 
 use std::future::poll_fn;
-use std::pin::pin;
-use std::task::Poll;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::{Pin, pin};
+use std::task::{Context, Poll};
+
+use pin_project_lite::pin_project;
 
 use crate::types::error::{LockError, LossReason};
 
 /// Runs `future` as long as `check` succeeds, and calls `check` before each poll. `lost` must
 /// resolve when `check` begins to fail, and not earlier.
+///
+/// The caller must drop the body before it releases the lock. A `pin!` in the argument list does
+/// that at the end of the statement.
 pub(crate) async fn run_while_held<F: Future>(
-    future: F,
+    mut future: Pin<&mut F>,
     lost: impl Future<Output = LossReason>,
     check: impl Fn() -> Result<(), LockError>,
 ) -> Result<F::Output, LockError> {
-    let mut future = pin!(future);
     let mut lost = pin!(lost);
     poll_fn(|context| {
         // This poll only registers the waker for a loss. `check` decides whether the lock is lost.
@@ -24,4 +34,59 @@ pub(crate) async fn run_while_held<F: Future>(
         }
     })
     .await
+}
+
+/// A guard or a term, under which an [`OwnedBody`] runs.
+pub(crate) trait Held {
+    /// Fails if the lock is lost.
+    fn check_held(&self) -> Result<(), LockError>;
+
+    /// Runs after the body has panicked and was dropped.
+    fn after_panic(&self) {}
+}
+
+pin_project! {
+    /// Runs a body while a lock is held, and checks the lock again at the end. It drops the body
+    /// before it resolves, because the application may keep this future after a loss.
+    pub(crate) struct OwnedBody<'a, H, L, F> {
+        #[pin]
+        pub(crate) body: Option<F>,
+        // Checks the lock in each poll, and resolves when it is lost.
+        #[pin]
+        pub(crate) loss: L,
+        pub(crate) held: &'a H,
+    }
+}
+
+impl<H: Held, L: Future<Output = LockError>, F: Future> Future for OwnedBody<'_, H, L, F> {
+    type Output = Result<F::Output, LockError>;
+
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let mut this = self.project();
+        let Some(body) = this.body.as_mut().as_pin_mut() else {
+            unreachable!("the future of `run` was polled after completion");
+        };
+        if let Poll::Ready(lost) = this.loss.poll(context) {
+            clear(this.body);
+            return Poll::Ready(Err(lost));
+        }
+        match catch_unwind(AssertUnwindSafe(|| body.poll(context))) {
+            Ok(Poll::Pending) => Poll::Pending,
+            Ok(Poll::Ready(output)) => {
+                clear(this.body);
+                Poll::Ready(this.held.check_held().map(|()| output))
+            }
+            Err(panic) => {
+                clear(this.body);
+                this.held.after_panic();
+                resume_unwind(panic)
+            }
+        }
+    }
+}
+
+/// In a debug build, the `None` needs as much stack as a body. In its own function, it does not
+/// occupy the stack while the body runs.
+fn clear<F>(mut body: Pin<&mut Option<F>>) {
+    body.set(None);
 }

@@ -1,11 +1,13 @@
 //! Guards: what the caller has while it holds a lock. The state behind a guard is its `Lease`.
 
+use std::convert::Infallible;
 use std::fmt;
-use std::future::Future;
+use std::future::{Future, pending};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::api::body::run_while_held;
+use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
 use crate::engine::lease::{Lease, NewLease};
@@ -379,16 +381,24 @@ impl LockGuard {
     /// let _ = guard.release().await;
     /// # Ok(()) }
     /// ```
-    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
-        let output = self.run_until_lost(future).await?;
-        self.check().map(|()| output)
+    pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
+        let loss = async {
+            let never = pin!(pending::<Infallible>());
+            let Err(lost) = self.run_until_lost(never).await;
+            lost
+        };
+        OwnedBody {
+            body: Some(future),
+            loss,
+            held: self,
+        }
     }
 
     /// Like [`run`](Self::run), but returns the output of `future` even if the lock was lost at the
     /// end.
     pub(crate) fn run_until_lost<F: Future>(
         &self,
-        future: F,
+        future: Pin<&mut F>,
     ) -> impl Future<Output = Result<F::Output, LockError>> {
         run_while_held(future, self.lost(), move || self.check())
     }
@@ -479,6 +489,12 @@ impl LockGuard {
     /// Returns the lease, for futures that must not borrow the guard.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
+    }
+}
+
+impl Held for LockGuard {
+    fn check_held(&self) -> Result<(), LockError> {
+        self.check()
     }
 }
 

@@ -80,7 +80,7 @@ impl LockGuard {
         let counted = Call::new(Arc::clone(&lease.store().spawned));
         let task = runtime.spawn(async move {
             let _counted = counted;
-            let output = self.run_until_lost(body.start(&self)).await?;
+            let output = self.run_until_lost(pin!(body.start(&self))).await?;
             // A failed release is retried in the background, and does not undo the work.
             let _ = self.release_by_policy().await;
             Ok(output)

@@ -1,6 +1,7 @@
 //! A candidate that competes in the caller's task, and calls a closure in each of its terms.
 
 use std::ops::AsyncFnOnce;
+use std::pin::pin;
 
 use futures_util::future::join;
 
@@ -62,7 +63,7 @@ impl Election {
             let (guard, term) = self.win().await?;
             let lead = lead.clone();
             let log = self.log().begin_term(term.token().into());
-            let ended = guard.run_until_lost(lead(term)).await;
+            let ended = guard.run_until_lost(pin!(lead(term))).await;
             // After a shutdown there is no next term, so the output is returned.
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {

@@ -1,11 +1,12 @@
 //! One term of a leader.
 
-use std::panic::resume_unwind;
+use std::convert::Infallible;
+use std::future::pending;
+use std::pin::pin;
 
-use crate::api::body::run_while_held;
+use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::guard::LockGuard;
 use crate::api::loss_handle::LossHandle;
-use crate::runtime::threads::caught;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
 use crate::types::key::LockKey;
@@ -106,17 +107,31 @@ impl Term {
     /// }
     /// # }
     /// ```
-    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
-        let output = run_while_held(caught(future), self.lost(), || self.loss.check()).await?;
-        let output = output.unwrap_or_else(|panic| {
-            self.loss.release_in_background();
-            resume_unwind(panic)
-        });
-        self.loss.check().map(|()| output)
+    pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
+        let loss = async {
+            let never = pin!(pending::<Infallible>());
+            let Err(lost) = run_while_held(never, self.lost(), || self.loss.check()).await;
+            lost
+        };
+        OwnedBody {
+            body: Some(future),
+            loss,
+            held: self,
+        }
     }
 
     /// Reports progress: see [`while_progressing`](crate::RenewalPolicy::while_progressing).
     pub fn checkpoint(&self) {
         self.loss.checkpoint();
+    }
+}
+
+impl Held for Term {
+    fn check_held(&self) -> Result<(), LockError> {
+        self.loss.check()
+    }
+
+    fn after_panic(&self) {
+        self.loss.release_in_background();
     }
 }

@@ -1,6 +1,7 @@
 //! Running code under a lock.
 
 use std::ops::AsyncFnOnce;
+use std::pin::pin;
 use std::time::Duration;
 
 use super::DistributedLock;
@@ -54,7 +55,7 @@ impl DistributedLock {
     {
         self.check_period()?;
         let guard = self.acquirer()?.acquire().await.map(LockGuard::new)?;
-        let result = guard.run_until_lost(body(&guard)).await?;
+        let result = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
     }
@@ -88,7 +89,7 @@ impl DistributedLock {
     {
         self.check_period()?;
         let guard = self.acquirer()?.try_acquire().await.map(LockGuard::new)?;
-        let result = guard.run_until_lost(body(&guard)).await?;
+        let result = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(result.is_err(), self.period).await?;
         result
     }
@@ -122,7 +123,7 @@ impl DistributedLock {
     {
         self.check_period()?;
         let guard = self.acquirer()?.acquire().await.map(LockGuard::new)?;
-        let output = guard.run_until_lost(body(&guard)).await?;
+        let output = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(false, self.period).await?;
         Ok(output)
     }
@@ -152,7 +153,7 @@ impl DistributedLock {
     {
         self.check_period()?;
         let guard = self.acquirer()?.try_acquire().await.map(LockGuard::new)?;
-        let output = guard.run_until_lost(body(&guard)).await?;
+        let output = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(false, self.period).await?;
         Ok(output)
     }

@@ -2,9 +2,11 @@
 
 use std::convert::Infallible;
 use std::future::pending;
+use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use super::watch::LossWatch;
+use crate::api::body::{Held, OwnedBody};
 use crate::api::concurrent::join_in_batches;
 use crate::api::guard::{LockGuard, after_work};
 use crate::types::error::{LockError, LossReason};
@@ -116,14 +118,22 @@ impl LockSetGuard {
     /// guard.run(transfer(1, 2)).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn run<F: Future>(&self, future: F) -> Result<F::Output, LockError> {
-        let output = self.run_until_lost(future).await?;
-        self.check().map(|()| output)
+    pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
+        let loss = async {
+            let never = pin!(pending::<Infallible>());
+            let Err(lost) = self.run_until_lost(never).await;
+            lost
+        };
+        OwnedBody {
+            body: Some(future),
+            loss,
+            held: self,
+        }
     }
 
     pub(crate) async fn run_until_lost<F: Future>(
         &self,
-        future: F,
+        future: Pin<&mut F>,
     ) -> Result<F::Output, LockError> {
         Ok(LossWatch::new(&self.guards).run(future).await?)
     }
@@ -219,5 +229,11 @@ impl LockSetGuard {
     async fn release_by_policy(self) -> Vec<Result<(), LockError>> {
         let released = self.guards.into_iter().map(LockGuard::release_by_policy);
         join_in_batches(released.collect()).await
+    }
+}
+
+impl Held for LockSetGuard {
+    fn check_held(&self) -> Result<(), LockError> {
+        self.check()
     }
 }

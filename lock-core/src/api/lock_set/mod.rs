@@ -5,6 +5,7 @@ mod guard;
 mod watch;
 
 use std::ops::AsyncFnOnce;
+use std::pin::pin;
 use std::time::Duration;
 
 use crate::api::lock::DistributedLock;
@@ -186,7 +187,7 @@ impl LockSet {
     {
         self.check_period()?;
         let guard = self.take(true).await?;
-        let result = guard.run_until_lost(body(&guard)).await?;
+        let result = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(result.is_err(), self.period()).await?;
         result
     }
@@ -220,7 +221,7 @@ impl LockSet {
     {
         self.check_period()?;
         let guard = self.take(false).await?;
-        let result = guard.run_until_lost(body(&guard)).await?;
+        let result = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(result.is_err(), self.period()).await?;
         result
     }
@@ -248,7 +249,7 @@ impl LockSet {
     {
         self.check_period()?;
         let guard = self.take(true).await?;
-        let output = guard.run_until_lost(body(&guard)).await?;
+        let output = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(false, self.period()).await?;
         Ok(output)
     }
@@ -279,7 +280,7 @@ impl LockSet {
     {
         self.check_period()?;
         let guard = self.take(false).await?;
-        let output = guard.run_until_lost(body(&guard)).await?;
+        let output = guard.run_until_lost(pin!(body(&guard))).await?;
         guard.finish(false, self.period()).await?;
         Ok(output)
     }

@@ -4,6 +4,7 @@ mod max_starts;
 mod take;
 
 use std::ops::AsyncFnOnce;
+use std::pin::pin;
 use std::time::Duration;
 
 use super::calendar::per::Per;
@@ -368,7 +369,7 @@ where
     let Some(guard) = guard else {
         return Ok(None);
     };
-    let result = guard.run_body(body(&guard)).await;
+    let result = guard.run_body(pin!(body(&guard))).await;
     boxed(guard.finish(!matches!(result, Ok(Ok(_))))).await?;
     result.map(Some)
 }

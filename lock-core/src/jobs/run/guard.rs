@@ -2,7 +2,7 @@
 
 use std::future::poll_fn;
 use std::ops::Deref;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
@@ -248,7 +248,10 @@ impl PeriodGuard {
     }
 
     /// Runs the job's body until it is done, the lock is lost, or a shutdown begins.
-    pub(crate) async fn run_body<F: Future>(&self, body: F) -> Result<F::Output, LockError> {
+    pub(crate) async fn run_body<F: Future>(
+        &self,
+        body: Pin<&mut F>,
+    ) -> Result<F::Output, LockError> {
         let mut body = pin!(self.run_until_lost(body));
         poll_fn(|context| {
             let Some(poll) = Call::begin(Arc::clone(&self.lock.store().job_polls)) else {

@@ -133,7 +133,7 @@ impl OncePer {
                 let result = body(&run.guard).await;
                 result.map(drop).map_err(|error| format!("{error:#}"))
             };
-            let result = run.poll_body(body, stop.as_mut()).await;
+            let result = run.poll_body(pin!(body), stop.as_mut()).await;
             repeater.finish(run, result, stop.as_mut()).await;
         }
         Ok(())

@@ -345,11 +345,12 @@ impl Run {
     /// Runs `body` until it is done, or the lock is lost.
     pub(super) async fn poll_body(
         &self,
-        body: impl Future<Output = Result<(), String>>,
+        body: Pin<&mut impl Future<Output = Result<(), String>>>,
         stop: Pin<&mut impl Future>,
     ) -> RunResult {
+        let body = pin!(caught(body));
         // `stop` may have to tell the body to finish.
-        let result = match select(pin!(self.guard.run_body(caught(body))), stop).await {
+        let result = match select(pin!(self.guard.run_body(body)), stop).await {
             Either::Left((result, _)) => result,
             Either::Right((_, run)) => {
                 self.guard.stop.send();

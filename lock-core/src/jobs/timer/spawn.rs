@@ -139,7 +139,7 @@ impl OncePer {
                             .map(drop)
                             .map_err(|error| with_causes(&*error.into_box()))
                     };
-                    let result = run.poll_body(body, stop.as_mut()).await;
+                    let result = run.poll_body(pin!(body), stop.as_mut()).await;
                     repeater.finish(run, result, stop.as_mut()).await;
                 }
             }))),
