@@ -15,6 +15,7 @@ mod causes;
 mod counts;
 mod due_times;
 mod elections;
+mod exporters;
 mod jobs;
 mod logs;
 mod observers;

@@ -10,18 +10,13 @@ use crate::api::mock::NoStore;
 /// The key, the lease, and for each of both requests the boxed call and the backend's own future.
 const A_PAIR: u64 = 1 + 1 + 2 + 2;
 
-/// `metrics` allocates the labels of each counter and histogram, even without a recorder.
-const A_METRIC: u64 = 1;
-
-/// Acquisitions, their wait, the hold time, and releases.
-const METRICS: u64 = 4;
-
 const PAIRS: u64 = 100;
 
 async fn pairs(locks: &Locks) {
-    for _ in 0..PAIRS {
+    for _ in 0..PAIRS / 2 {
         let guard = locks.lock("order:7").acquire().await.unwrap();
         guard.release().await.unwrap();
+        locks.run("order:7", async |_| ()).await.unwrap();
     }
 }
 
@@ -35,12 +30,7 @@ fn an_uncontended_pair_allocates_six_times() {
     // Maps, lists and buffers grow during the first run.
     runtime.block_on(pairs(&locks));
     let counted = measure(|| runtime.block_on(pairs(&locks)));
-    let metrics = if cfg!(feature = "metrics") {
-        METRICS * A_METRIC
-    } else {
-        0
-    };
-    let expected = (A_PAIR + metrics) * PAIRS;
+    let expected = A_PAIR * PAIRS;
     // The schedule's task wakes up periodically.
     assert!(
         counted.count_total <= expected + 5,

@@ -8,9 +8,8 @@ use crate::types::error::LossReason::{Absent, HeldTooLong, NoProgress, Taken, Un
 pub(crate) fn register() {
     catch_panic(|| {
         for reason in [Absent, Taken, Unconfirmed, HeldTooLong, NoProgress] {
-            metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason))
-                .increment(0);
+            metric!(counter("fencelock_losses_total", "reason" => reason_name(reason)).increment(0));
         }
-        metrics::counter!("fencelock_slow_requests_total").increment(0);
+        metric!(counter("fencelock_slow_requests_total").increment(0));
     });
 }

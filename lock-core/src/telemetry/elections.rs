@@ -76,7 +76,7 @@ impl<'a> ElectionLog<'a> {
         #[cfg(feature = "metrics")]
         if let Some(name) = self.metric_label {
             catch_panic(|| {
-                metrics::gauge!("fencelock_election_leader", "name" => name).increment(terms);
+                metric!(gauge("fencelock_election_leader", "name" => name).increment(terms));
             });
         }
     }

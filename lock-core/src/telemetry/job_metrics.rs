@@ -13,13 +13,12 @@ pub(crate) fn ended(
     #[cfg(feature = "metrics")]
     {
         let labels = [("name", name), ("outcome", outcome)];
-        metrics::counter!("fencelock_job_runs_total", &labels).increment(1);
+        metric!(counter("fencelock_job_runs_total", &labels).increment(1));
         if let Some(time) = ran_for {
-            metrics::histogram!("fencelock_job_duration_seconds", &labels).record(time);
+            metric!(histogram("fencelock_job_duration_seconds", &labels).record(time));
         }
         if let Some(time) = succeeded_at {
-            metrics::gauge!("fencelock_job_last_success_timestamp_seconds", "name" => name)
-                .set(time);
+            metric!(gauge("fencelock_job_last_success_timestamp_seconds", "name" => name).set(time));
         }
     }
 }
@@ -29,12 +28,12 @@ pub(crate) fn register(name: &'static str) {
     #[cfg(feature = "metrics")]
     for outcome in ["failed", "lost", "unrecorded"] {
         let labels = [("name", name), ("outcome", outcome)];
-        metrics::counter!("fencelock_job_runs_total", &labels).increment(0);
+        metric!(counter("fencelock_job_runs_total", &labels).increment(0));
     }
 }
 
 /// The repeated job `name` is due at `time`, measured from the Unix epoch.
 pub(crate) fn due_at(name: &'static str, time: Duration) {
     #[cfg(feature = "metrics")]
-    metrics::gauge!("fencelock_job_due_timestamp_seconds", "name" => name).set(time);
+    metric!(gauge("fencelock_job_due_timestamp_seconds", "name" => name).set(time));
 }

@@ -23,6 +23,15 @@
     allow(unused_variables, reason = "some arguments are for one feature only")
 )]
 
+/// Reports to each supported version of `metrics`, because a recorder sees only its own version.
+#[cfg(feature = "metrics")]
+macro_rules! metric {
+    ($kind:ident($($key:tt)*).$update:ident($value:expr)) => {{
+        metrics::$kind!($($key)*).$update($value);
+        metrics_0_25::$kind!($($key)*).$update($value);
+    }};
+}
+
 pub(crate) mod cause;
 #[cfg(feature = "metrics")]
 pub(crate) mod counters;
@@ -88,9 +97,13 @@ fn record_acquisition(key: &LockKey, start: Moment, outcome: &'static str) {
     #[cfg(feature = "tracing")]
     tracing::debug!(target: "fencelock", %key, outcome, ?waited, "acquire");
     #[cfg(feature = "metrics")]
-    {
-        metrics::counter!("fencelock_acquisitions_total", "outcome" => outcome).increment(1);
-        metrics::histogram!("fencelock_wait_seconds", "outcome" => outcome).record(waited);
+    if outcome == "acquired" {
+        // With a literal label, `metrics` neither allocates nor hashes.
+        metric!(counter("fencelock_acquisitions_total", "outcome" => "acquired").increment(1));
+        metric!(histogram("fencelock_wait_seconds", "outcome" => "acquired").record(waited));
+    } else {
+        metric!(counter("fencelock_acquisitions_total", "outcome" => outcome).increment(1));
+        metric!(histogram("fencelock_wait_seconds", "outcome" => outcome).record(waited));
     }
 }
 
@@ -108,7 +121,7 @@ pub(crate) fn renewed(key: &LockKey, outcome: &'static str) {
         #[cfg(feature = "tracing")]
         tracing::trace!(target: "fencelock", %key, outcome, "renew");
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_renewals_total", "outcome" => outcome).increment(1);
+        metric!(counter("fencelock_renewals_total", "outcome" => outcome).increment(1));
     });
 }
 
@@ -119,7 +132,7 @@ impl WaitingCaller {
     pub(crate) fn new() -> Self {
         catch_panic(|| {
             #[cfg(feature = "metrics")]
-            metrics::gauge!("fencelock_waiting_callers").increment(1.0);
+            metric!(gauge("fencelock_waiting_callers").increment(1.0));
         });
         Self(())
     }
@@ -129,7 +142,7 @@ impl Drop for WaitingCaller {
     fn drop(&mut self) {
         catch_panic(|| {
             #[cfg(feature = "metrics")]
-            metrics::gauge!("fencelock_waiting_callers").decrement(1.0);
+            metric!(gauge("fencelock_waiting_callers").decrement(1.0));
         });
     }
 }
@@ -137,7 +150,7 @@ impl Drop for WaitingCaller {
 /// A lease begins.
 pub(crate) fn granted() {
     #[cfg(feature = "metrics")]
-    catch_panic(|| metrics::gauge!("fencelock_held_locks").increment(1.0));
+    catch_panic(|| metric!(gauge("fencelock_held_locks").increment(1.0)));
 }
 
 /// A lease ended after `held`.
@@ -145,8 +158,8 @@ pub(crate) fn ended(held: Duration) {
     catch_panic(|| {
         #[cfg(feature = "metrics")]
         {
-            metrics::histogram!("fencelock_hold_seconds").record(held);
-            metrics::gauge!("fencelock_held_locks").decrement(1.0);
+            metric!(histogram("fencelock_hold_seconds").record(held));
+            metric!(gauge("fencelock_held_locks").decrement(1.0));
         }
     });
 }
@@ -161,7 +174,7 @@ pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: 
             tracing::debug!(target: "fencelock", %key, %reason, ?held, "lost");
         }
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_losses_total", "reason" => reason_name(reason)).increment(1);
+        metric!(counter("fencelock_losses_total", "reason" => reason_name(reason)).increment(1));
     });
 }
 
@@ -187,7 +200,7 @@ pub(crate) fn handed_off(key: &LockKey) {
         #[cfg(feature = "tracing")]
         tracing::debug!(target: "fencelock", %key, outcome = "passed_on", "release");
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_releases_total", "outcome" => "passed_on").increment(1);
+        metric!(counter("fencelock_releases_total", "outcome" => "passed_on").increment(1));
     });
 }
 
@@ -206,7 +219,7 @@ pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&Backe
         #[cfg(feature = "tracing")]
         tracing::debug!(target: "fencelock", %key, "an unreleased lock is left to expire");
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_releases_total", "outcome" => "left_to_expire").increment(1);
+        metric!(counter("fencelock_releases_total", "outcome" => "left_to_expire").increment(1));
     });
 }
 
@@ -243,7 +256,12 @@ pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
         #[cfg(feature = "tracing")]
         tracing::debug!(target: "fencelock", %key, outcome, "release");
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_releases_total", "outcome" => outcome).increment(1);
+        if outcome == "released" {
+            // With a literal label, `metrics` neither allocates nor hashes.
+            metric!(counter("fencelock_releases_total", "outcome" => "released").increment(1));
+        } else {
+            metric!(counter("fencelock_releases_total", "outcome" => outcome).increment(1));
+        }
     });
 }
 
@@ -264,8 +282,7 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
             tracing::debug!(target: "fencelock", member, %error, "a store of the quorum failed");
         }
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_quorum_failures_total", "member" => member.to_owned())
-            .increment(1);
+        metric!(counter("fencelock_quorum_failures_total", "member" => member.to_owned()).increment(1));
     });
 }
 
@@ -277,7 +294,7 @@ pub(crate) fn slow_request(latency: Duration, is_first: bool) {
             tracing::warn!(target: "fencelock", ?latency, "the store is slow");
         }
         #[cfg(feature = "metrics")]
-        metrics::counter!("fencelock_slow_requests_total").increment(1);
+        metric!(counter("fencelock_slow_requests_total").increment(1));
     });
 }
 
