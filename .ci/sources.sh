@@ -91,6 +91,12 @@ layers() {
             has ring
         fi
     done <"$work/stores"
+    for feature in {etcd,mysql,postgres,redis}-tls; do
+        echo "The feature $feature brings no crypto provider"
+        depends fencelock --no-default-features --features "$feature" --edges normal,build
+        has lock-tls
+        lacks 'ring|aws-lc-rs'
+    done
     echo 'The command has what TLS needs'
     depends lock-cli --edges normal,build
     has ring

@@ -119,7 +119,7 @@ alerts() {
     scripts/test --gate --only=fencelock --test full alerts::
 }
 
-# manual PROGRAM: the README's first program and the counter, on the newest Redis.
+# manual PROGRAM: the counter, and programs in new projects, on the newest Redis.
 manual() { scripts/test --gate --only="$1" --test full -- --test-threads 1; }
 
 # A new project with the newest driver of MongoDB, and with Redis over TLS.

@@ -54,16 +54,16 @@
 //! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
 //! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
 //! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
-//! | `mysql` | `MysqlBackend`, for MySQL and MariaDB |
+//! | `mysql`, `mysql-tls` | `MysqlBackend`, for MySQL and MariaDB |
 //! | `mongodb` | `MongodbBackend`, on the official driver, with TLS |
-//! | `etcd` | `EtcdBackend`, on tonic. It needs no `protoc` |
+//! | `etcd`, `etcd-tls` | `EtcdBackend`, on tonic. It needs no `protoc` |
 //! | `files` | `FileBackend`, for the processes of one machine, without a server |
 //! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
 //! | `kubernetes-client` | `kubernetes://` URLs, with kube |
 //! | `object-store` | `ObjectStoreBackend`, on the application's `ObjectStore` |
 //! | `s3`, `gcs`, `azure` | `s3://`, `gs://` and `az://` URLs |
 //! | `memory` | `MemoryBackend`, for tests and for a single process |
-//! | `tls` | TLS for all stores that are enabled, with the crypto provider ring |
+//! | `tls` | TLS for all stores that are enabled, with the crypto provider ring. If your program uses rustls, see [TLS](guide::stores#tls) |
 //! | `macros` | the attribute `#[locked]` |
 //! | `calendar` | `once_per`: jobs that run once for each day, or another period of the calendar |
 //! | `blocking` | the same locks for threads without a runtime |

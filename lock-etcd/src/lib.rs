@@ -18,7 +18,7 @@
 //! | Feature | Effect |
 //! |---|---|
 //! | `tls` | `etcds://`, with rustls and the crypto provider that the program installs |
-//! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
+//! | `tls-ring` | the same with the crypto provider ring, unless the program has another |
 //! | `tracing` | logs warnings as events, instead of printing them to standard error |
 //!
 //! # Finding your way in the code

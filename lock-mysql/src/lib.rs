@@ -3,7 +3,7 @@
 //! | Feature | Effect |
 //! |---|---|
 //! | `tls` | TLS, with rustls and the crypto provider that the program installs |
-//! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
+//! | `tls-ring` | the same with the crypto provider ring, unless the program has another |
 //!
 //! # Finding your way in the code
 //!

@@ -20,7 +20,7 @@
 //! | `deadpool` | `PostgresBackend::from_pool` |
 //! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx |
 //! | `tls` | TLS for URLs, with rustls and the crypto provider that the program installs |
-//! | `tls-ring` | the same with the crypto provider ring, unless the program installs another |
+//! | `tls-ring` | the same with the crypto provider ring, unless the program has another |
 //! | `tracing` | warnings as events, and not on standard error |
 //!
 //! # Finding your way in the code

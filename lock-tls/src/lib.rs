@@ -4,8 +4,8 @@
 //! first available of these crypto providers:
 //!
 //! 1. the one that the program has installed as the default of rustls,
-//! 2. ring, if any crate of the program enables it, as the feature `ring` does,
-//! 3. aws-lc-rs, if any crate enables it.
+//! 2. aws-lc-rs, if any crate of the program enables it, because it has post-quantum key exchange,
+//! 3. ring, if any crate enables it, as the feature `ring` does.
 //!
 //! Installing a provider affects the connections of other libraries, so this crate installs one
 //! only where rustls would otherwise panic: see [`ensure_default_provider`].
@@ -145,7 +145,7 @@ fn without_bom(text: &[u8]) -> &[u8] {
 }
 
 /// Installs a default crypto provider for rustls, unless the program has already installed one. It
-/// prefers `ring` to `aws-lc-rs`. Call this before using a client library that accepts no TLS
+/// prefers `aws-lc-rs` to `ring`. Call this before using a client library that accepts no TLS
 /// settings and relies on the default provider.
 ///
 /// Without this call, rustls installs a default provider itself only if exactly one of its features
@@ -178,8 +178,8 @@ fn built_in() -> impl Iterator<Item = CryptoProvider> {
     // If rustls has a module `ring` or `aws_lc_rs`, this import hides the empty one in this file.
     use rustls::crypto::*;
     let providers: [Option<CryptoProvider>; 2] = [
-        ring::default_provider().into(),
         aws_lc_rs::default_provider().into(),
+        ring::default_provider().into(),
     ];
     providers.into_iter().flatten()
 }

@@ -85,13 +85,12 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 /// # TLS
 ///
 /// The guide lists [the features and the modes](crate::guide::stores#tls). Connections use the
-/// crypto provider that your program has installed in rustls, or else ring. ring has no
-/// post-quantum key exchange. To use aws-lc-rs, enable `redis-tls` or `postgres-tls` instead of
-/// `tls`, and run `cargo add rustls@0.23`.
+/// crypto provider that your program has installed in rustls. Without one, they use aws-lc-rs if
+/// any crate enables it, and otherwise ring, which has no post-quantum key exchange.
 ///
 /// The Redis and Kubernetes clients can only use the installed provider. If there is none, their
-/// first connection installs ring, or aws-lc-rs in a build without ring. To choose yourself, call
-/// `install_default()` on a rustls provider before you connect.
+/// first connection installs one by the same rule. To choose yourself, call `install_default()` on
+/// a rustls provider before you connect.
 ///
 /// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
 /// you can rotate them. Each such file in a URL, and a password file, may be up to 4 MiB. A

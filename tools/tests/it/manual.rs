@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use lock_testkit::server::{Directory, RedisServer};
+use lock_testkit::server::{Authority, Directory, RedisOptions, RedisServer};
 
 use crate::output::{Output, command};
 
@@ -88,11 +88,76 @@ fn the_first_program_gets_its_lock_in_a_new_project() {
     Output::of(project.run(&program)).assert(0, "\ncharging the card\n");
 }
 
+/// The versions are those of `cargo add`, so this fails when a new one no longer fits ours.
+#[test]
+fn an_application_keeps_its_own_rustls_and_exports_our_metrics() {
+    const PROGRAM: &str = r#"
+        use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+
+        fn configure_server() -> Result<(), Box<dyn std::error::Error>> {
+            let config = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(
+                vec![CertificateDer::from_pem_file("certificate")?],
+                PrivateKeyDer::from_pem_file("key")?,
+            )?;
+            println!("key exchange: {:?}", config.crypto_provider().kx_groups);
+            Ok(())
+        }
+
+        #[tokio::main]
+        async fn main() -> Result<(), Box<dyn std::error::Error>> {
+            let exporter = metrics_exporter_prometheus::PrometheusBuilder::new();
+            let prometheus = exporter.install_recorder()?;
+            for step in std::env::args().skip(1) {
+                match step.as_str() {
+                    "install" => {
+                        rustls::crypto::aws_lc_rs::default_provider().install_default().unwrap()
+                    }
+                    "serve" => configure_server()?,
+                    url => fencelock::connect(url).await?.run("job", async |_| ()).await?,
+                }
+            }
+            println!("{}", prometheus.render());
+            Ok(())
+        }"#;
+    let project = Project::with_features("metrics,redis-tls");
+    let authority = Authority::new();
+    let identity = authority.localhost();
+    fs::write(project.path.join("authority"), authority.certificate()).unwrap();
+    fs::write(project.path.join("certificate"), identity.certificate()).unwrap();
+    fs::write(project.path.join("key"), identity.key()).unwrap();
+    let redis = RedisOptions::new().with_tls(identity).start();
+    let add = |arguments| {
+        Output::of(project.cargo(&format!("add {arguments}"))).assert(0, "Adding");
+        // Now, because Cargo would trust no other CA than that of the test either.
+        assert!(project.cargo("fetch").status().unwrap().success());
+    };
+    let run = |steps: &[&str]| {
+        let mut run = project.run(PROGRAM);
+        run.args(["--offline", "--"]).args(steps);
+        run.env("SSL_CERT_FILE", project.path.join("authority"));
+        Output::of(run)
+    };
+    let assert_works = |steps: &[&str]| {
+        let output = run(steps);
+        output.assert(0, "fencelock_acquisitions_total{outcome=\"acquired\"} 1\n");
+        assert!(output.after("key exchange: ").contains("MLKEM"), "{output}");
+    };
+    add("rustls metrics-exporter-prometheus");
+    assert_works(&["serve", &redis.url()]);
+
+    // With ring as a second provider: the panic of Troubleshooting, its cure, and our own choice.
+    add("fencelock --path ../clone --features tls");
+    let panic = "Could not automatically determine the process-level CryptoProvider";
+    run(&["serve"]).assert(101, panic);
+    assert_works(&["install", "serve", &redis.url()]);
+    assert_works(&[&redis.url(), "serve"]);
+}
+
 /// The newest driver brings aws-lc and our feature `tls` brings ring. The program chooses neither.
 #[cfg(feature = "mongodb")]
 #[test]
 fn a_new_project_connects_to_mongodb_and_redis_over_tls() {
-    use lock_testkit::server::{Authority, MongodbServer, RedisOptions};
+    use lock_testkit::server::MongodbServer;
 
     const PROGRAM: &str = r#"
         #[tokio::main]
