@@ -40,8 +40,8 @@ pub enum JobOutcome {
     /// The job did not start, because its lock was held by the run of another period or by another
     /// user of the lock.
     Skipped,
-    /// Version 0.1.2 started the job with [`any_result`](crate::OncePer::any_result), and so did
-    /// not record a success.
+    /// The job started with [`any_result`](crate::OncePer::any_result), and recorded nothing else.
+    /// It crashed early, or version 0.1.2 ran it.
     Started,
 }
 
