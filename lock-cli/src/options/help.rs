@@ -15,7 +15,7 @@ Examples:
     fencelock run --key export --permits 5 -- ./export.sh
 
   Start a nightly job on many machines, but run it once:
-    fencelock run --key nightly --once-per day --wait 1h --busy-code 0 -- ./backup.sh /srv
+    fencelock run --key nightly --once-per day --wait 1h --done-code 0 -- ./backup.sh /srv
 
   See whether that job is running, is done or has failed, and where:
     fencelock jobs --key nightly

@@ -91,7 +91,7 @@ pub(crate) struct Run {
     #[arg(long, requires = "period")]
     pub(crate) any_result: bool,
 
-    /// The exit code if the lock is busy. Use 0 for cron, so that a skipped run is silent
+    /// The exit code if the lock is busy. With --once-per, prefer --done-code: 0 hides a hung job
     ///
     /// With 0, warnings about the store need --verbose too. A blocked job is still reported.
     #[arg(short = 'E', long, value_name = "CODE", default_value_t = crate::exit::BUSY)]
