@@ -17,20 +17,20 @@ use crate::tally::BatchOutcome;
 ///
 /// # Contract
 ///
-/// 1. A read returns the newest version, never one from a cache.
-/// 2. A write compares the version and replaces the record in one atomic step.
-/// 3. The store timestamps each write with its own clock. The timestamp is no earlier than the
-///    start of the call that made the write.
-/// 4. The kind of an error ([`BackendErrorKind`]) says whether the write may have been applied, or
-///    may still be applied later. So a write that fails after a retry has an unknown outcome,
-///    because an earlier try may be applied. No error contains the text of a record, because the
-///    text names the owners, and anyone who knows an owner can release its lock.
-/// 5. The future of a method may be dropped at any point.
-/// 6. A key never has the same version twice, not even after its record was deleted or the server
-///    has restarted. Otherwise an old write could replace the entry of a new holder.
+/// - A read returns the newest version, never one from a cache.
+/// - A write compares the version and replaces the record in one atomic step.
+/// - The store timestamps each write with its own clock. The timestamp is no earlier than the
+///   start of the call that made the write.
+/// - The kind of an error ([`BackendErrorKind`]) says whether the write may have been applied, or
+///   may still be applied later. So a write that fails after a retry has an unknown outcome,
+///   because an earlier try may be applied. No error contains the text of a record, because the
+///   text names the owners, and anyone who knows an owner can release its lock.
+/// - The future of a method may be dropped at any point.
+/// - A key never has the same version twice, not even after its record was deleted or the server
+///   has restarted. Otherwise an old write could replace the entry of a new holder.
 ///
-/// The third rule (timestamps) applies only to a store with a [clock](Self::now). `backend_tests!`
-/// of `lock-testkit` tests all six rules, and
+/// The rule on timestamps applies only to a store with a [clock](Self::now). `backend_tests!` of
+/// `lock-testkit` tests all these rules, and
 /// [`RecordBackend::check_contract`](crate::RecordBackend::check_contract) tests the first three. A
 /// key has up to [`MAX_KEY_BYTES`](lock_core::backend::MAX_KEY_BYTES) bytes.
 #[async_trait]
