@@ -3,22 +3,12 @@
 //! and has a fencing token.
 //!
 //! ```
-//! use fencelock::LockError;
-//!
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or "redis://127.0.0.1:6379", or "postgres://app@127.0.0.1/shop".
 //! let locks = fencelock::connect("memory://").await?;
-//! // Others see this label while a lock is held: `host:pid`.
-//! let locks = locks.with_process_label();
-//!
-//! // Cancelled if the lock is lost. A release that fails afterwards does not change the result.
-//! match locks.lock("invoice:7").try_with(async |_guard| Ok("charged")).await {
-//!     Ok(receipt) => println!("{receipt}"),
-//!     Err(LockError::Busy { holder, .. }) => println!("{holder}"),
-//!     // `Lost` can also occur after the work is done. `guard.spawn` then keeps the result.
-//!     Err(error) => return Err(error.into()),
-//! }
+//! // Waits for the lock. The closure is cancelled if the lock is lost.
+//! locks.run("invoice:7", async |_guard| println!("charging the card")).await?;
 //! locks.shutdown().await; // releases every lock that is still held
 //! # Ok(())
 //! # }
@@ -36,6 +26,7 @@
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
+//! | `OncePer` (feature `calendar`) | [jobs](guide::scheduled_jobs) that run once per period |
 //! | [`LockError`] | what can go wrong, and what it means |
 //! | [`LockOptions`] | all settings and their defaults |
 //! | [`GuardPolicy`], [`LocalHandoff`] | what dropping a guard does, and how often a released lock passes to a waiter of the same process |

@@ -38,13 +38,12 @@ const JOB_POLL_LIMIT: Duration = Duration::from_millis(500);
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
-/// use std::time::Duration;
 /// use fencelock::{LockBackend, LockError, Locks};
 ///
 /// # async fn doc(backend: impl LockBackend) -> Result<(), LockError> {
-/// let locks = Locks::new(backend).with_prefix("shop:").with_label("web-1");
-/// let guard = locks.lock("order:7").with_ttl(Duration::from_secs(10)).acquire().await?;
-/// let _ = guard.release().await; // a failed release does not undo the work
+/// // Or `fencelock::connect(url).await?`.
+/// let locks = Locks::new(backend).with_prefix("shop:");
+/// locks.run("invoice:7", async |_guard| println!("charging the card")).await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
@@ -61,100 +60,58 @@ impl Locks {
         Self::from_arc(Arc::new(backend))
     }
 
-    /// Like [`new`](Self::new), for a backend that is selected at run time.
-    #[must_use]
-    pub fn from_arc(backend: Arc<dyn LockBackend>) -> Self {
-        Self {
-            context: Context::new(backend),
-            prefix: "".into(),
-            options: LockOptions::default(),
-        }
-    }
-
-    /// Prepends `prefix` to every name. All programs that use a lock must use the same prefix for
-    /// it.
+    /// Waits for the lock called `name`, runs `body` with its guard, and releases it: see
+    /// [`DistributedLock::run`].
     ///
-    /// Two prefixes separate their locks only if neither starts with the other. So end a prefix
-    /// with a separator that names do not start with.
-    #[must_use]
-    pub fn with_prefix(mut self, prefix: impl AsRef<str>) -> Self {
-        self.prefix = prefix.as_ref().into();
-        self
-    }
-
-    /// Sets the [label](Self::with_label) to the host name and the ID of this process, as in
-    /// `web-1:4711`.
-    #[must_use]
-    pub fn with_process_label(self) -> Self {
-        self.with_label(process_label())
-    }
-
-    option_setters!();
-
-    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
-        self.options = change(self.options);
-        self
-    }
-
-    /// Creates the lock called `name`: text, or a tuple of parts such as `("order", 7)`
-    /// ([`LockName`]). Sends nothing. An invalid name is reported when the lock is used.
+    /// # Errors
+    ///
+    /// See [`DistributedLock::run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let order = locks.lock(("order", 7));
-    /// assert_eq!(order.key().as_str(), "order:7");
+    /// let sum = locks.run("sum", async |_guard| 1 + 1).await?;
+    /// assert_eq!(sum, 2);
     /// # Ok(()) }
     /// ```
-    #[must_use]
-    pub fn lock(&self, name: impl LockName) -> DistributedLock {
-        DistributedLock::new(&self.context, &self.prefix, &name, self.options.clone())
+    pub async fn run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        let lock = self.lock(name);
+        lock.run(body).await
     }
 
-    /// Creates a [`LockSet`], which takes the locks called `names` together: all of them or none.
-    /// Sends nothing.
+    /// Like [`run`](Self::run), but makes one attempt to take the lock: see
+    /// [`DistributedLock::try_run`].
+    ///
+    /// # Errors
+    ///
+    /// See [`DistributedLock::try_run`].
+    ///
+    /// # Cancel safety
+    ///
+    /// See [`DistributedLock::with`].
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let guard = locks.all(["sku:3", "sku:9"]).acquire().await?;
-    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// match locks.try_run("cleanup", async |_guard| println!("cleaning up")).await {
+    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
+    ///     result => result?,
+    /// }
     /// # Ok(()) }
     /// ```
-    #[must_use]
-    pub fn all<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> LockSet {
-        let locks = names.into_iter().map(|name| self.lock(name));
-        LockSet::new(locks.collect(), self.options.clone())
-    }
-
-    /// Creates an [`AnyLock`], which takes any one of the locks called `names`. Sends nothing.
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let shard = locks.any((0..16).map(|number| ("shard", number))).acquire().await?;
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn any<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> AnyLock {
-        AnyLock::new(
-            names.into_iter().map(|name| self.lock(name)),
-            self.options.clone(),
-        )
-    }
-
-    /// Creates an [`Election`], in which one of several processes is the leader. All candidates use
-    /// the same `name`, which is also the name of the leader's lock. Sends nothing.
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// locks.election("scheduler").run(async |_term| println!("leading")).await?;
-    /// # Ok(()) }
-    /// ```
-    #[must_use]
-    pub fn election(&self, name: impl LockName) -> Election {
-        Election::new(self.lock(name))
+    pub async fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
+    where
+        F: AsyncFnOnce(&LockGuard) -> T,
+    {
+        let lock = self.lock(name);
+        lock.try_run(body).await
     }
 
     /// Acquires the lock called `name`, runs `body` with its guard, and releases it: see
@@ -220,57 +177,100 @@ impl Locks {
         lock.try_with(body).await
     }
 
-    /// Like [`with`](Self::with), for a body that returns any value: see [`DistributedLock::run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
+    /// Creates the lock called `name`: text, or a tuple of parts such as `("order", 7)`
+    /// ([`LockName`]). Sends nothing. An invalid name is reported when the lock is used.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// let sum = locks.run("sum", async |_guard| 1 + 1).await?;
-    /// assert_eq!(sum, 2);
+    /// let order = locks.lock(("order", 7));
+    /// assert_eq!(order.key().as_str(), "order:7");
     /// # Ok(()) }
     /// ```
-    pub async fn run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let lock = self.lock(name);
-        lock.run(body).await
+    #[must_use]
+    pub fn lock(&self, name: impl LockName) -> DistributedLock {
+        DistributedLock::new(&self.context, &self.prefix, &name, self.options.clone())
     }
 
-    /// Like [`run`](Self::run), but makes one attempt to take the lock: see
-    /// [`DistributedLock::try_run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::try_run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
+    /// Creates an [`Election`], in which one of several processes is the leader. All candidates use
+    /// the same `name`, which is also the name of the leader's lock. Sends nothing.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
-    /// match locks.try_run("cleanup", async |_guard| println!("cleaning up")).await {
-    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
-    ///     result => result?,
-    /// }
+    /// locks.election("scheduler").run(async |_term| println!("leading")).await?;
     /// # Ok(()) }
     /// ```
-    pub async fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let lock = self.lock(name);
-        lock.try_run(body).await
+    #[must_use]
+    pub fn election(&self, name: impl LockName) -> Election {
+        Election::new(self.lock(name))
+    }
+
+    /// Creates a [`LockSet`], which takes the locks called `names` together: all of them or none.
+    /// Sends nothing.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let guard = locks.all(["sku:3", "sku:9"]).acquire().await?;
+    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn all<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> LockSet {
+        let locks = names.into_iter().map(|name| self.lock(name));
+        LockSet::new(locks.collect(), self.options.clone())
+    }
+
+    /// Creates an [`AnyLock`], which takes any one of the locks called `names`. Sends nothing.
+    ///
+    /// ```
+    /// # use lock_core::{LockError, Locks};
+    /// # async fn doc(locks: Locks) -> Result<(), LockError> {
+    /// let shard = locks.any((0..16).map(|number| ("shard", number))).acquire().await?;
+    /// # Ok(()) }
+    /// ```
+    #[must_use]
+    pub fn any<N: LockName>(&self, names: impl IntoIterator<Item = N>) -> AnyLock {
+        AnyLock::new(
+            names.into_iter().map(|name| self.lock(name)),
+            self.options.clone(),
+        )
+    }
+
+    /// Like [`new`](Self::new), for a backend that is selected at run time.
+    #[must_use]
+    pub fn from_arc(backend: Arc<dyn LockBackend>) -> Self {
+        Self {
+            context: Context::new(backend),
+            prefix: "".into(),
+            options: LockOptions::default(),
+        }
+    }
+
+    /// Prepends `prefix` to every name. All programs that use a lock must use the same prefix for
+    /// it.
+    ///
+    /// Two prefixes separate their locks only if neither starts with the other. So end a prefix
+    /// with a separator that names do not start with.
+    #[must_use]
+    pub fn with_prefix(mut self, prefix: impl AsRef<str>) -> Self {
+        self.prefix = prefix.as_ref().into();
+        self
+    }
+
+    /// Sets the [label](Self::with_label) to the host name and the ID of this process, as in
+    /// `web-1:4711`.
+    #[must_use]
+    pub fn with_process_label(self) -> Self {
+        self.with_label(process_label())
+    }
+
+    option_setters!();
+
+    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+        self.options = change(self.options);
+        self
     }
 
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are

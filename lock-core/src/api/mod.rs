@@ -1,5 +1,8 @@
 //! The types that applications use. They call the [`engine`](crate::engine).
 
+// First, because rustdoc lists the methods of `Locks` in the order of their modules.
+pub(crate) mod locks;
+
 #[cfg(all(test, feature = "mock"))]
 #[allow(clippy::unwrap_used, reason = "a test with a helper")]
 mod allocation_tests;
@@ -14,7 +17,6 @@ pub(crate) mod global;
 pub(crate) mod guard;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
-pub(crate) mod locks;
 pub(crate) mod loss_handle;
 #[cfg(feature = "mock")]
 pub mod mock;
