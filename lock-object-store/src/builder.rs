@@ -29,8 +29,8 @@ use crate::store::Objects;
 /// another account, bucket or endpoint than the URL, such as a connection string for another
 /// account.
 ///
-/// **Warning:** The client cannot tell where a custom domain leads. Give all processes the same
-/// endpoint, and the same `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, or a lock can have two holders.
+/// **Warning:** The client cannot tell where a custom domain or a proxy leads. Give all processes
+/// the same endpoint and `AWS_VIRTUAL_HOSTED_STYLE_REQUEST`, or a lock can have two holders.
 ///
 /// The files in `~/.aws` are not read, so connecting fails if `AWS_PROFILE` is set without
 /// `AWS_ACCESS_KEY_ID`. To use a profile, run

@@ -37,7 +37,7 @@ pub(super) fn check_s3(
         if endpoint.is_path_style() {
             return Err(why);
         }
-        // A custom domain may lead to the right bucket.
+        // A custom domain or a proxy may lead to the right bucket.
         warn(&why);
     }
     Ok(())
@@ -53,9 +53,10 @@ pub(super) fn check_azure(
     let is_other = |named: &str| !named.trim().eq_ignore_ascii_case(account);
     let is_in_url = url.option("endpoint").is_some();
     let named = endpoint.azure_account();
+    let has_other_path = endpoint.account_in_path().is_some_and(is_other);
     // With this variable, object_store ignores the endpoint.
     if variables.is_true(USE_EMULATOR) {
-        if is_in_url && (!endpoint.is_azure_emulator() || named.is_some_and(is_other)) {
+        if is_in_url && (!endpoint.is_azure_emulator() || has_other_path) {
             return Err(format!(
                 "{USE_EMULATOR} would replace the endpoint of the URL: unset the variable, or \
                  remove the endpoint"
@@ -77,6 +78,13 @@ pub(super) fn check_azure(
         return Err(format!(
             "{source} is for another account than the URL: use the same account in both, or unset \
              the variable"
+        ));
+    }
+    // An emulator takes the account from the path, but a gateway may lead to the right account.
+    if named.is_none() && has_other_path {
+        warn(&format!(
+            "the path in {source} may select another account than the URL: give all processes the \
+             same endpoint, or a lock can have two holders"
         ));
     }
     Ok(())

@@ -34,17 +34,22 @@ impl Endpoint {
         self.0.path().trim_matches('/')
     }
 
-    /// The account in a host name of Azure, or in the path of an emulator.
+    /// The account in a host name of Azure, or in the path on the emulator's default port.
     pub(super) fn azure_account(&self) -> Option<&str> {
         let host = self.host();
         if AZURE_DOMAINS.iter().any(|domain| host.ends_with(domain)) {
             // An account has no hyphen. Azure appends suffixes such as `-internetrouting`.
             return host.split(['.', '-']).next();
         }
+        self.account_in_path()
+            .filter(|_| self.0.port() == Some(AZURITE_PORT))
+    }
+
+    /// The account that the path names if the server is an emulator.
+    pub(super) fn account_in_path(&self) -> Option<&str> {
         let path = self.path();
-        let is_emulator = is_local(host) || self.0.port() == Some(AZURITE_PORT);
         let is_account = !path.is_empty() && path.chars().all(|c| c.is_ascii_alphanumeric());
-        (is_emulator && is_account).then_some(path)
+        is_account.then_some(path)
     }
 
     /// Whether this is the server that object_store uses with `AZURE_STORAGE_USE_EMULATOR`.
@@ -61,8 +66,9 @@ impl Endpoint {
     /// The bucket in a host name such as `shop.s3.eu-west-1.amazonaws.com`.
     pub(super) fn aws_bucket(&self) -> Option<&str> {
         let (bucket, domain) = self.host().rsplit_once(".s3.")?;
-        // The host of a private endpoint begins with the endpoint's own name.
-        (is_of_aws(self.host()) && !domain.contains("vpce.")).then_some(bucket)
+        // The host of a private endpoint or an access point begins with its own name.
+        let is_alias = domain.contains("vpce.") || bucket.ends_with("-s3alias");
+        (is_of_aws(self.host()) && !is_alias).then_some(bucket)
     }
 
     /// Whether the host begins with `bucket`, or the path ends with it.
@@ -72,11 +78,10 @@ impl Endpoint {
             || self.path().rsplit('/').next() == Some(bucket)
     }
 
-    /// Whether the host cannot select a bucket, so that the server takes it from the path.
+    /// Whether this is a regional endpoint of AWS, which takes the bucket from the path.
     pub(super) fn is_path_style(&self) -> bool {
         let host = self.host();
-        let is_regional = host.starts_with("s3.") && is_of_aws(host);
-        is_regional || self.0.domain().is_none_or(|domain| domain == "localhost")
+        host.starts_with("s3.") && is_of_aws(host)
     }
 }
 

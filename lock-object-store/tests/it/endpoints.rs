@@ -71,6 +71,8 @@ async fn a_variable_cannot_replace_the_account() {
         "http://gateway.test/azure",
         &local,
         &format!("{local}/shop"),
+        &format!("{local}/azure"),
+        &format!("{local}/azure;AccountName=shop"),
     ] {
         let text = format!("BlobEndpoint={endpoint};SharedAccessSignature=sig=hunter2");
         connect(url, &[("AZURE_STORAGE_CONNECTION_STRING", &text)])
@@ -82,7 +84,7 @@ async fn a_variable_cannot_replace_the_account() {
         "BlobEndpoint=http://other.z7.blob.storage.azure.net;AccountName=shop",
         "BlobEndpoint=http://files.test;AccountName=other",
         "BlobEndpoint=http://azurite.test:10000/other",
-        &format!("BlobEndpoint={local}/other/"),
+        &format!("BlobEndpoint={local}/other/;AccountName=other"),
         "AccountName=other;EndpointSuffix=stack.test",
     ] {
         let text = format!("{fields};SharedAccessSignature=sig=hunter2");
@@ -138,7 +140,9 @@ async fn a_variable_cannot_replace_the_bucket() {
             "http://point-1.s3-accesspoint.eu-west-1.amazonaws.com",
             "true",
         ),
+        ("http://point-1-s3alias.s3.amazonaws.com", "true"),
         ("http://files.test", "true"),
+        (&local, "true"),
         (&format!("{local}/shop"), "true"),
         ("http://s3.eu-west-1.amazonaws.com", "false"),
         (
@@ -161,7 +165,6 @@ async fn a_variable_cannot_replace_the_bucket() {
             "another bucket",
         ),
         ("http://s3.eu-west-1.amazonaws.com", "true", style),
-        (&local, "true", style),
     ] {
         let variables = [("AWS_ENDPOINT_URL", endpoint), (style, is_virtual)];
         assert_rejected("s3://shop/locks", &variables, cause).await;
