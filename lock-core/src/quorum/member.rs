@@ -1,20 +1,21 @@
 //! One store of a quorum, and the requests to it.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use super::answer::Answer;
 use super::background::{Background, TASK_LIMIT};
 use super::calls::Calls;
-use super::entries::{Entries, Release};
 use super::health::{Health, MIN_PATIENCE, is_lasting};
 use super::independence::Independence;
-use super::owners::ActiveOwner;
+use super::missed::{Delivery, Missed};
+use super::owners::{ActiveOwner, Id};
 use super::shortenings::Shortenings;
 use crate::backend::{
     AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, Place, Renew, RenewRequest,
 };
 use crate::runtime::boxed::boxed;
+use crate::runtime::mutex::lock;
 use crate::runtime::timer;
 use crate::types::error::{BackendError, BackendErrorKind};
 use crate::types::holder::Holder;
@@ -46,7 +47,7 @@ pub(super) struct Member {
     pub(super) health: Health,
     /// The requests for which no caller waits any more.
     background: Background,
-    entries: Entries,
+    missed: Mutex<Missed>,
     shortenings: Shortenings,
     independence: Independence,
 }
@@ -73,18 +74,57 @@ struct PendingEntry<'a> {
     member: &'a Arc<Member>,
     owner: &'a ActiveOwner,
     ttl: Duration,
-    has_response: bool,
+    delivery: Delivery,
+    may_exist: bool,
 }
 
 impl Drop for PendingEntry<'_> {
     fn drop(&mut self) {
         let Self { member, owner, .. } = *self;
-        member
-            .entries
-            .add(owner.id().clone(), self.ttl, !self.has_response);
-        if owner.is_released() {
+        lock(&member.missed).record_attempt(owner.id(), self.ttl, self.delivery);
+        if self.may_exist && owner.is_released() {
             let (key, owner) = (owner.key().clone(), owner.owner().clone());
             member.finish_later(Arc::clone(member).release(key, owner));
+        }
+    }
+}
+
+/// A release in progress. If it is dropped while the entry may remain, the member has missed it.
+struct Release {
+    member: Arc<Member>,
+    id: Id,
+    attempt: Delivery,
+    is_settled: bool,
+}
+
+impl Release {
+    async fn send(&mut self) -> Result<Ownership, BackendError> {
+        let (member, (key, owner)) = (&self.member, &self.id);
+        let response = member.send(member.backend.release(key, owner)).await;
+        self.is_settled |= match &response {
+            Ok(Ownership::Held) => true,
+            Ok(_) => self.attempt != Delivery::Unknown,
+            Err(error) => is_lasting(error),
+        };
+        response
+    }
+
+    async fn repeat(mut self) {
+        for pause in RELEASE_PAUSES {
+            if !pause.is_zero() {
+                timer::sleep(pause).await;
+            }
+            if let Some(Ok(_)) = timer::timeout(RELEASE_LIMIT, boxed(self.send())).await {
+                return;
+            }
+        }
+    }
+}
+
+impl Drop for Release {
+    fn drop(&mut self) {
+        if !self.is_settled {
+            lock(&self.member.missed).record_release(self.id.clone());
         }
     }
 }
@@ -110,7 +150,7 @@ impl Member {
             capabilities: backend.capabilities(),
             backend,
             background: Background::default(),
-            entries: Entries::default(),
+            missed: Mutex::default(),
             shortenings: Shortenings::default(),
             independence,
         }
@@ -124,6 +164,13 @@ impl Member {
         ttl: Duration,
         waiter: Option<Waiter>,
     ) -> Result<Attempt, BackendError> {
+        let mut pending = PendingEntry {
+            member: &self,
+            owner: &owner,
+            ttl,
+            delivery: Delivery::NotApplied,
+            may_exist: false,
+        };
         self.check_backlog(MAX_BACKLOG)?;
         self.check_role(owner.key()).await?;
         if owner.is_released() {
@@ -134,17 +181,14 @@ impl Member {
         if let Some(waiter) = &waiter {
             (request.place, request.max_silence) = (waiter.place.as_ref(), waiter.max_silence);
         }
-        let mut pending = PendingEntry {
-            member: &self,
-            owner: &owner,
-            ttl,
-            has_response: false,
-        };
+        (pending.delivery, pending.may_exist) = (Delivery::Unknown, true);
         let answer = self.send(self.backend.try_acquire(request)).await;
-        pending.has_response = answer.is_ok();
-        if !self.may_have_entry(&answer) {
-            std::mem::forget(pending);
-        }
+        pending.may_exist = self.may_have_entry(&answer);
+        pending.delivery = match &answer {
+            Ok(_) => Delivery::Answered,
+            Err(error) if error.may_have_been_applied() => Delivery::Unknown,
+            Err(_) => Delivery::NotApplied,
+        };
         answer
     }
 
@@ -160,10 +204,6 @@ impl Member {
         self: Arc<Self>,
         batch: Arc<[Renewal]>,
     ) -> Vec<Result<Ownership, BackendError>> {
-        // A lock that is kept gets no release, so it is not tracked for its whole period.
-        for renewal in batch.iter().filter(|renewal| renewal.how == Renew::AtLeast) {
-            self.entries.renew(renewal.owner.id(), renewal.ttl);
-        }
         let requests: Vec<_> = batch.iter().map(Renewal::request).collect();
         let send = self.send_renewals(&requests);
         self.shortenings.track(&requests, send).await
@@ -230,36 +270,24 @@ impl Member {
         key: LockKey,
         owner: Owner,
     ) -> impl Future<Output = Result<Ownership, BackendError>> {
+        let id = (key, owner);
+        let attempt = lock(&self.missed).take_attempt(&id);
         // Outside the future, which may be dropped before its first poll.
-        let mut release = self.entries.begin_release((key, owner));
+        let mut release = Release {
+            member: self,
+            id,
+            attempt,
+            is_settled: attempt == Delivery::NotApplied,
+        };
         async move {
-            self.check_backlog(MAX_BACKLOG_FOR_ENTRIES)?;
-            let answer = self.send_release(&mut release).await;
-            if answer.as_ref().is_err_and(|error| !is_lasting(error)) && self.health.was_reached() {
-                self.background
-                    .run(Arc::clone(&self).repeat_release(release));
+            release.member.check_backlog(MAX_BACKLOG_FOR_ENTRIES)?;
+            let answer = release.send().await;
+            let may_succeed = answer.as_ref().is_err_and(|error| !is_lasting(error));
+            if may_succeed && release.member.health.was_reached() {
+                Arc::clone(&release.member).background.run(release.repeat());
             }
             answer
         }
-    }
-
-    async fn repeat_release(self: Arc<Self>, mut release: Release) {
-        for pause in RELEASE_PAUSES {
-            if !pause.is_zero() {
-                timer::sleep(pause).await;
-            }
-            let request = boxed(self.send_release(&mut release));
-            if let Some(Ok(_)) = timer::timeout(RELEASE_LIMIT, request).await {
-                return;
-            }
-        }
-    }
-
-    async fn send_release(&self, release: &mut Release) -> Result<Ownership, BackendError> {
-        let (key, owner) = &release.id;
-        let response = self.send(self.backend.release(key, owner)).await;
-        release.record(&response);
-        response
     }
 
     /// Waits for the background requests, and repeats the releases that the member has missed.
@@ -273,7 +301,10 @@ impl Member {
 
     /// Gives up as soon as the member is unresponsive, so that a dead one delays no shutdown.
     async fn repeat_missed_releases(self: &Arc<Self>) {
-        let mut missed = self.entries.left_behind().into_iter();
+        if self.health.time_to_answer().is_zero() {
+            return;
+        }
+        let mut missed = lock(&self.missed).take_releases().into_iter();
         let mut is_idle = true;
         loop {
             let timeout = self.health.time_to_answer();

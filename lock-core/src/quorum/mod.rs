@@ -21,7 +21,7 @@
 //! | `repair.rs` | restoring entries that members have lost |
 //! | `shortenings.rs` | late requests that could undo a renewal |
 //! | `owners.rs` | late requests that a release must not miss |
-//! | `entries.rs` | the entries whose release a member has missed |
+//! | `missed.rs` | the releases that a member has missed |
 //! | `wakeups.rs` | waking waiters |
 //! | `requests.rs`, `calls.rs` | asking several members, and how long to wait for them |
 //! | `group.rs` | all members: how many form a majority, and which are slow |
@@ -47,13 +47,13 @@ mod answer;
 mod background;
 mod calls;
 mod contention;
-mod entries;
 mod gate;
 mod group;
 mod health;
 mod holder;
 mod independence;
 mod member;
+mod missed;
 mod owners;
 mod release;
 mod renewals;

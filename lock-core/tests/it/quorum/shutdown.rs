@@ -73,3 +73,22 @@ async fn the_entries_of_a_dead_store_cause_no_delay() {
         assert!(is_done && took < SLACK, "{took:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn no_release_is_repeated_for_an_entry_that_was_never_created_or_has_expired() {
+    let failure = Effect::FailBefore(refused());
+    for (attempt, pause) in [(failure.clone(), 2 * SECOND), (Effect::Honest, 2 * TTL)] {
+        let stores = stores(3);
+        let locks = Locks::new(quorum(&stores));
+        stores[2].on(Op::Acquire).always(attempt);
+        stores[2].on(Op::Release).always(failure.clone());
+        lock_once(&locks, 0).await;
+        sleep(pause).await;
+        all_ops(&stores[2], &Effect::Honest);
+        lock_once(&locks, 1).await;
+        sleep(SECOND).await;
+        let releases = count(&stores[2], Op::Release);
+        assert!(locks.shutdown().await);
+        assert_eq!(count(&stores[2], Op::Release), releases);
+    }
+}
