@@ -1,10 +1,11 @@
 //! A future stores the application's body once, and drops it as soon as the lock is lost.
 #![allow(clippy::large_futures, reason = "the subject of these tests")]
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
 use std::hint::black_box;
+use std::panic::AssertUnwindSafe;
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use fencelock::{LockError, Locks, MemoryBackend, Per, locked};
 use futures_util::FutureExt as _;
@@ -93,7 +94,7 @@ fn a_nested_body_of_64_kb_runs_on_the_stack_of_a_tokio_worker() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn five_nested_calls_compile_in_a_spawned_task() {
+async fn six_nested_calls_compile_in_a_spawned_task() {
     macro_rules! nest {
         ($locks:ident) => { work::<1>().await };
         ($locks:ident $name:literal $($rest:literal)*) => {
@@ -101,7 +102,7 @@ async fn five_nested_calls_compile_in_a_spawned_task() {
         };
     }
     let locks = Locks::new(MemoryBackend::new());
-    let task = Handle::current().spawn(async move { nest!(locks "a" "b" "c" "d" "e") });
+    let task = Handle::current().spawn(async move { nest!(locks "a" "b" "c" "d" "e" "f") });
     task.await.unwrap().unwrap();
 }
 
@@ -120,4 +121,16 @@ async fn a_loss_drops_the_body_although_the_caller_keeps_the_future() {
     assert!(locks.shutdown().await);
     assert!(run.as_mut().await.unwrap_err().is_lost());
     assert_eq!(Arc::strong_count(&resource), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_drops_the_body_while_it_unwinds() {
+    let locks = Locks::new(MemoryBackend::new());
+    let guard = locks.lock("k").acquire().await.unwrap();
+    let mutex = Mutex::new(0);
+    let value = mutex.lock().unwrap();
+    let body = poll_fn::<(), _>(move |_| panic!("at {value}"));
+    let mut run = pin!(AssertUnwindSafe(guard.run(body)).catch_unwind());
+    assert!(run.as_mut().now_or_never().unwrap().is_err());
+    assert!(mutex.is_poisoned());
 }

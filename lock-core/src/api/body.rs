@@ -41,8 +41,8 @@ pub(crate) trait Held {
     /// Fails if the lock is lost.
     fn check_held(&self) -> Result<(), LockError>;
 
-    /// Runs after the body has panicked and was dropped.
-    fn after_panic(&self) {}
+    /// Runs after the body has panicked. What is left of it is dropped while the panic unwinds.
+    fn after_panic<F>(&self, _body: Pin<&mut Option<F>>) {}
 }
 
 pin_project! {
@@ -77,11 +77,20 @@ impl<H: Held, L: Future<Output = LockError>, F: Future> Future for OwnedBody<'_,
                 Poll::Ready(this.held.check_held().map(|()| output))
             }
             Err(panic) => {
-                clear(this.body);
-                this.held.after_panic();
+                this.held.after_panic(this.body.as_mut());
+                let _body = ClearOnDrop(this.body);
                 resume_unwind(panic)
             }
         }
+    }
+}
+
+/// Drops a body during a panic, so that its destructors see [`std::thread::panicking`].
+struct ClearOnDrop<'a, F>(Pin<&'a mut Option<F>>);
+
+impl<F> Drop for ClearOnDrop<'_, F> {
+    fn drop(&mut self) {
+        clear(self.0.as_mut());
     }
 }
 

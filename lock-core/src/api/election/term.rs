@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 use std::future::pending;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 
 use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::guard::LockGuard;
@@ -131,7 +131,8 @@ impl Held for Term {
         self.loss.check()
     }
 
-    fn after_panic(&self) {
+    fn after_panic<F>(&self, mut body: Pin<&mut Option<F>>) {
+        body.set(None);
         self.loss.release_in_background();
     }
 }
