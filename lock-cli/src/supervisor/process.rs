@@ -1,6 +1,7 @@
 //! Reads processes from `/proc`.
 
 use std::fs;
+use std::iter::successors;
 
 use nix::unistd::{self, getsid};
 
@@ -68,6 +69,10 @@ impl Process {
             // The state is also Z if only the main thread has exited, so check the thread count.
             is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
         })
+    }
+
+    pub(super) fn descends_from(&self, ancestor: i32) -> bool {
+        successors(Some(*self), |it| Self::read(it.parent)).any(|it| it.parent == ancestor)
     }
 
     /// Whether this is an enforcer. The enforcer of a nested `fencelock` must outlive the job too,

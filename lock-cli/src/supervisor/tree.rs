@@ -321,6 +321,10 @@ impl Tree {
             return true;
         }
         match self.reaper.map(|it| it.as_raw_nonzero().get()) {
+            // Its parent may have become a daemon.
+            Some(reaper) if self.sessions.contains(&process.session) => {
+                process.descends_from(reaper)
+            }
             // The children of libraries are in the reaper's own group.
             Some(reaper) => {
                 process.parent == reaper

@@ -71,3 +71,18 @@ fn an_orphan_with_the_pid_of_the_command_does_not_change_the_exit_code() {
         assert_eq!(code, "7");
     }
 }
+
+#[test]
+fn a_step_under_su_whose_parent_has_become_a_daemon_is_no_stranger() {
+    // `su` stays until the job is terminated, which makes `run` search for its session.
+    let job = "./su -fw sh -c 'sh heir & exec sleep 100'";
+    let heir = "sleep 100 & exec setsid sh -c \"echo $! > step; exec sleep 100\"";
+    let script = r#"
+        "$FENCELOCK" run --key k --grace 100ms -- sh job & run=$!
+        until [ -s step ]; do sleep 0.02; done
+        kill $run; wait $run
+        cat /proc/$(cat step)/status | grep -c 'State:.[RSD]'"#;
+    if let Some(living) = output_of(script, job, heir) {
+        assert_eq!(living, "0");
+    }
+}
