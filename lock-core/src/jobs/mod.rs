@@ -11,6 +11,18 @@
 //! | `notes` | the entries that say whether a period is done, and how often it has started |
 //! | `calendar` | which period it is, and when a job may start in it |
 
+// rustdoc lists the methods of `OncePer` in the order of their modules, so `spawn` is the first.
+mod timer {
+    pub(super) mod spawn;
+
+    mod due_time;
+    mod early_read;
+    mod gap;
+    mod progress;
+    mod repeat;
+    mod repeater;
+    mod unsettled;
+}
 mod calendar {
     mod bounds;
     pub(super) mod per;
@@ -32,16 +44,6 @@ mod run {
     pub(super) mod meter;
     pub(super) mod stop;
     pub(super) mod success;
-}
-mod timer {
-    mod due_time;
-    mod early_read;
-    mod gap;
-    mod progress;
-    mod repeat;
-    mod repeater;
-    pub(super) mod spawn;
-    mod unsettled;
 }
 
 pub use self::calendar::per::Per;
