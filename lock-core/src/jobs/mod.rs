@@ -15,6 +15,8 @@
 mod timer {
     pub(super) mod spawn;
 
+    mod backoff;
+    mod body;
     mod due_time;
     mod early_read;
     mod gap;
@@ -22,6 +24,7 @@ mod timer {
     mod repeat;
     mod repeater;
     mod unsettled;
+    mod watch;
 }
 mod calendar {
     mod bounds;

@@ -152,8 +152,17 @@ impl Period {
 
     /// The current time, in UTC and whole seconds.
     pub(crate) fn timestamp(&self) -> String {
+        format!("{:.0}", self.current_time())
+    }
+
+    /// The age of a [`timestamp`](Self::timestamp), or zero if it is in the future.
+    pub(crate) fn time_since(&self, timestamp: Timestamp) -> Duration {
+        between(timestamp, self.current_time())
+    }
+
+    fn current_time(&self) -> Timestamp {
         let (moment, time) = self.created;
-        format!("{:.0}", time.checked_add(moment.elapsed()).unwrap_or(time))
+        time.checked_add(moment.elapsed()).unwrap_or(time)
     }
 }
 

@@ -12,6 +12,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use jiff::Timestamp;
+
 use super::writer::NoteWriter;
 use super::{JobRun, JobState};
 use crate::api::lock::DistributedLock;
@@ -41,6 +43,26 @@ impl StoredStart {
         let limit = words.next()?.parse().ok()?;
         run.label = words.next().map(str::to_owned);
         Some(Self { run, limit })
+    }
+}
+
+/// The starts of one period.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct CountedStarts {
+    pub(crate) count: u32,
+    /// The time of the latest one, in whole seconds and by the clock of its machine.
+    pub(crate) latest: Option<Timestamp>,
+}
+
+impl CountedStarts {
+    pub(crate) fn of(period: &Period, starts: &[StoredStart]) -> Self {
+        let starts = starts.iter().filter(|start| start.run.is_of(period));
+        Self {
+            count: u32::try_from(starts.clone().count()).unwrap_or(u32::MAX),
+            latest: starts
+                .filter_map(|start| start.run.since.parse().ok())
+                .max(),
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use super::OncePer;
 use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
 use crate::jobs::calendar::period::Period;
-use crate::jobs::notes::starts::StartEntry;
+use crate::jobs::notes::starts::{CountedStarts, StartEntry};
 use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
@@ -24,9 +24,19 @@ impl OncePer {
     /// for a period of a day or more. So a run counts even if its process is killed, and a job that
     /// runs out of memory cannot restart your replicas in a loop.
     ///
+    /// The replicas of a [repeated](Self::spawn) job share one backoff, which counts from the
+    /// previous start. A daily job starts after about 0, 1 and 15 minutes, and then the backoff
+    /// doubles. The first backoff is at most a hundredth of the period. None exceeds a tenth of the
+    /// period, or half of the time until the [latest start](Self::with_latest_start).
+    ///
+    /// A replica whose own run has failed waits a little longer, so that another one gets the next
+    /// start. Single calls and version 0.1.5 do not wait for this backoff.
+    ///
     /// At the limit, a call fails with [`LockError::TooManyStarts`], and the period is not done. A
     /// [repeated](Self::spawn) job logs an error, and runs again in the next period.
-    /// [`JobHistory::starts`](crate::JobHistory::starts) has the count.
+    /// [`JobHistory::starts`](crate::JobHistory::starts) has the count, and
+    /// `fencelock jobs --reset-starts` deletes it. A repeated job notices that, or a success on
+    /// another machine, within five minutes.
     ///
     /// A run is removed from the count if it ends because of the [stop
     /// signal](crate::PeriodGuard::stopped) or a [shutdown](crate::Locks::shutdown). Every other
@@ -67,40 +77,51 @@ impl OncePer {
         }
     }
 
-    /// Counts a start of `period` under the job's lock. Returns `None` if the job has no limit.
-    /// Failed requests are retried for as long as the lock lasts without another renewal.
+    /// Reads the starts of `period` under the job's lock, if the job has a limit. Failed requests
+    /// are retried for as long as the lock lasts without another renewal.
+    pub(super) async fn counted_starts(
+        &self,
+        guard: &LockGuard,
+        period: &Period,
+    ) -> Result<CountedStarts, LockError> {
+        if self.max_starts.is_none() {
+            return Ok(CountedStarts::default());
+        }
+        let last_try = Moment::now().after(guard.remaining());
+        let time_left = || last_try.left(&Moment::now());
+        let read = async {
+            let mut refusal = Refusal::default();
+            loop {
+                match self.lock.read_starts(true, time_left()).await {
+                    Ok(starts) => return Ok(CountedStarts::of(period, &starts)),
+                    Err(error) => refusal.wait_for_retry(error, time_left()).await?,
+                }
+            }
+        };
+        guard.run(boxed(read)).await?
+    }
+
+    /// Adds a start to the `counted` ones, with the same retries. Returns `None` if the job has no
+    /// limit.
     pub(super) async fn count_start(
         &self,
         guard: &LockGuard,
         period: &Period,
+        counted: CountedStarts,
     ) -> Result<Option<StartEntry>, LockError> {
         let Some(limit) = self.max_starts else {
             return Ok(None);
         };
+        if counted.count >= limit {
+            return Err(LockError::TooManyStarts {
+                key: self.lock.key().clone(),
+                period: period.to_string(),
+                limit,
+            });
+        }
         let last_try = Moment::now().after(guard.remaining());
-        let time_left = || last_try.left(&Moment::now());
-        let count = async {
-            let mut refusal = Refusal::default();
-            let starts = loop {
-                match self.lock.read_starts(true, time_left()).await {
-                    Ok(starts) => break starts,
-                    Err(error) => refusal.wait_for_retry(error, time_left()).await?,
-                }
-            };
-            let count = starts
-                .iter()
-                .filter(|start| start.run.is_of(period))
-                .count();
-            if u32::try_from(count).unwrap_or(u32::MAX) >= limit {
-                return Err(LockError::TooManyStarts {
-                    key: self.lock.key().clone(),
-                    period: period.to_string(),
-                    limit,
-                });
-            }
-            StartEntry::write(&self.lock, period, limit, last_try).await
-        };
-        let entry = guard.run(boxed(count)).await??;
+        let write = StartEntry::write(&self.lock, period, limit, last_try);
+        let entry = guard.run(boxed(write)).await??;
         guard.check().map(|()| Some(entry))
     }
 }

@@ -72,7 +72,7 @@ pub struct OncePer {
     pub(super) lock: DistributedLock,
     pub(super) when: When,
     pub(super) any_result: bool,
-    max_starts: Option<u32>,
+    pub(super) max_starts: Option<u32>,
     pub(super) metric_label: Option<&'static str>,
     pub(super) time_zone: Option<String>,
     pub(super) name: Option<String>,

@@ -9,7 +9,7 @@ use crate::api::guard::LockGuard;
 use crate::engine::client::Refusal;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::recorder::{Recorder, record_skip};
-use crate::jobs::notes::starts::StartEntry;
+use crate::jobs::notes::starts::{CountedStarts, StartEntry};
 use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{Found, JobState, RUNNING, USED_UP};
 use crate::jobs::run::guard::PeriodGuard;
@@ -48,7 +48,8 @@ impl OncePer {
             return Ok(None);
         };
         let no_limit = Moment::now().after(Duration::MAX);
-        self.begin(guard, period, room, meter, no_limit).await
+        self.begin(guard, period, room, meter, no_limit, |_| true)
+            .await
     }
 
     /// Acquires the lock, and returns it with a free key for the note of `period`. Returns `None`
@@ -169,7 +170,7 @@ impl OncePer {
     }
 
     /// Begins the run of a period that is not done yet. `room` is a free key for its note. Returns
-    /// `None` if the `latest` start passes during these steps.
+    /// `None` if the `latest` start passes during these steps, or if `is_due` returns `false`.
     pub(crate) async fn begin(
         &self,
         guard: LockGuard,
@@ -177,6 +178,7 @@ impl OncePer {
         room: &'static str,
         meter: &mut Meter,
         latest: Deadline,
+        is_due: impl FnOnce(CountedStarts) -> bool,
     ) -> Result<Option<PeriodGuard>, LockError> {
         // If this process was paused for a long time, the note of a success may have expired.
         check_not_over(&period)?;
@@ -184,7 +186,11 @@ impl OncePer {
             let key = self.lock.key().clone();
             return Err(LockError::Closed { key });
         }
-        let start = self.count_start(&guard, &period).await?;
+        let counted = self.counted_starts(&guard, &period).await?;
+        if !is_due(counted) {
+            return Ok(None);
+        }
+        let start = self.count_start(&guard, &period, counted).await?;
         let lock = self.lock.clone();
         let running = guard.run(lock.note_as_running(&period)).await?;
         let is_late = || latest.left(&Moment::now()).is_zero();

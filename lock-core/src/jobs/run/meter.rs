@@ -31,6 +31,11 @@ impl Meter {
         }
     }
 
+    /// Reports no outcome.
+    pub(crate) const fn discard(&mut self) {
+        self.name = None;
+    }
+
     pub(crate) fn end(&mut self, outcome: &'static str) {
         let Some(name) = self.name.take() else {
             return;

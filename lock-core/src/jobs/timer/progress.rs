@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use super::backoff::StartBackoff;
+use super::watch::Watch;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::calendar::start_window::StartWindow;
+use crate::jobs::notes::starts::CountedStarts;
+use crate::jobs::once::OncePer;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::{divide, scale};
 use crate::types::error::LockError;
@@ -18,8 +22,9 @@ pub(super) struct Progress {
     pub(super) is_open: bool,
     /// The error of the last attempt to start.
     pub(super) last_error: Option<LockError>,
-    /// How often the limit on starts has rejected a run.
-    pub(super) rejections: u32,
+    /// Whether the limit on starts has rejected a run.
+    pub(super) has_reached_limit: bool,
+    pub(super) watch: Option<Watch>,
     failures: u32,
     /// The earliest time for the next attempt.
     not_before: Deadline,
@@ -34,7 +39,8 @@ impl Progress {
             period,
             is_open: true,
             last_error: None,
-            rejections: 0,
+            has_reached_limit: false,
+            watch: None,
             failures: 0,
             not_before: Moment::now().after(Duration::ZERO),
             left_after_jitter: None,
@@ -64,27 +70,58 @@ impl Progress {
         self.not_before = Moment::now().after(time);
     }
 
-    pub(super) fn pause_after_failure(&mut self, max_retries: u32) {
+    pub(super) fn pause_after_failure(&mut self, job: &OncePer, window_left: Duration) {
         let retries = self.failures;
         self.failures = retries.saturating_add(1);
-        if retries >= max_retries {
-            return self.pause(Duration::MAX);
+        self.watch_for_success(job);
+        self.pause(if retries >= job.max_retries {
+            Duration::MAX
+        } else if job.max_starts.is_some() {
+            // The shared backoff can pass during a long run. Other replicas must still go first.
+            self.first_pause().min(divide(window_left, 2))
+        } else {
+            let pause = self
+                .first_pause()
+                .saturating_mul(2_u32.saturating_pow(retries));
+            pause.min(divide(self.period.length(), 10))
+        });
+    }
+
+    pub(super) fn watch_for_success(&mut self, job: &OncePer) {
+        self.watch = job.max_starts.map(|_| Watch::new(None));
+    }
+
+    /// Pauses for `time`, or until the store has other `starts`.
+    pub(super) fn pause_for_starts(&mut self, starts: CountedStarts, time: Duration) {
+        if self.known_for(starts).is_none() {
+            self.watch = Some(Watch::new(Some(starts)));
         }
-        self.back_off(retries);
+        self.pause(time);
     }
 
-    /// Backs off after the limit on starts rejected a run. The job retries, because the release
-    /// that removes a cancelled run from the count can arrive late.
-    pub(super) fn pause_after_rejection(&mut self) {
-        self.back_off(self.rejections);
-        self.rejections = self.rejections.saturating_add(1);
+    /// The rest of the shared backoff after `starts`.
+    pub(super) fn backoff(
+        &self,
+        starts: CountedStarts,
+        window: &StartWindow,
+        uptime: Duration,
+    ) -> Duration {
+        let age = starts.latest.map(|time| window.period.time_since(time));
+        let backoff = StartBackoff {
+            starts: starts.count,
+            // A start happened before this process first saw it, even if its clock was ahead.
+            since_last_start: age.max(self.known_for(starts)).unwrap_or_default(),
+            period: self.period.length(),
+            window_left: window.closes.left(&Moment::now()),
+            own_failures: self.failures,
+            uptime,
+        };
+        backoff.remaining()
     }
 
-    fn back_off(&mut self, retries: u32) {
-        let pause = self
-            .first_pause()
-            .saturating_mul(2_u32.saturating_pow(retries));
-        self.pause(pause.min(divide(self.period.length(), 10)));
+    fn known_for(&self, starts: CountedStarts) -> Option<Duration> {
+        let watch = self.watch.as_ref()?;
+        (watch.starts == Some(starts)).then(|| watch.since.elapsed())
     }
 
     pub(super) fn first_pause(&self) -> Duration {

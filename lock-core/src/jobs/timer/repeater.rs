@@ -14,32 +14,31 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, maybe_done, select};
 
+use super::body::{LOST, Run, RunResult};
 use super::due_time::DueTime;
 use super::early_read::EarlyRead;
 use super::gap::log_gap;
 use super::progress::{LONGEST_SLEEP, Progress};
-use super::unsettled::{Drained, Unsettled};
+use super::unsettled::Unsettled;
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::engine::shutdown::Call;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::calendar::start_window::StartWindow;
 use crate::jobs::history::event::JobFailure;
-use crate::jobs::notes::USUALLY_USED_UP;
+use crate::jobs::notes::starts::CountedStarts;
+use crate::jobs::notes::{Found, USED_UP, USUALLY_USED_UP};
 use crate::jobs::once::{OncePer, When};
-use crate::jobs::run::guard::PeriodGuard;
 use crate::jobs::run::meter::Meter;
 use crate::policy::{MIN_DELAY, RetryPolicy};
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::threads::caught;
 use crate::runtime::timer;
 use crate::telemetry;
-use crate::types::error::{LockError, LossReason};
-
-const LOST: &str = "its lock was lost";
+use crate::types::error::LockError;
 
 /// The state of a repeated job. Each `stop` is the future of [`or_shutdown`](Self::or_shutdown).
 pub(super) struct Repeater {
     job: OncePer,
+    created: Moment,
     /// Whether `drain` waits for the runs.
     is_spawned: bool,
     was_served: bool,
@@ -51,20 +50,14 @@ pub(super) struct Repeater {
     unsettled: Unsettled,
 }
 
-/// One run of the body.
-pub(super) struct Run {
-    pub(super) guard: PeriodGuard,
-    drained: Drained,
-}
-
-/// The error is the cause for the history, and the text for the log.
-type RunResult = Result<(), (JobFailure, String)>;
-
 /// Why an attempt did not lead to a run.
 enum NoRun {
     Done,
     /// Another machine still runs the job when the window closes.
     RunsElsewhere,
+    /// The next start is due after this time.
+    Backoff(CountedStarts, Duration),
+    AtLimit(CountedStarts, LockError),
     Failed(LockError),
     /// The wall clock has left the window.
     Outdated,
@@ -93,6 +86,7 @@ impl Repeater {
         }
         Ok(Some(Self {
             job,
+            created: Moment::now(),
             is_spawned,
             was_served: false,
             early_read,
@@ -149,14 +143,21 @@ impl Repeater {
                     return Ok(Some(run));
                 }
                 Err(NoRun::Stopped | NoRun::Failed(LockError::Closed { .. })) => break,
-                Err(NoRun::Failed(error @ LockError::TooManyStarts { limit, .. })) => {
-                    if self.progress.rejections == 0 {
+                Err(NoRun::Backoff(starts, time)) => {
+                    self.progress.last_error = None;
+                    self.progress.pause_for_starts(starts, time);
+                }
+                Err(NoRun::AtLimit(starts, error)) => {
+                    if !replace(&mut self.progress.has_reached_limit, true)
+                        && let Some(limit) = self.job.max_starts
+                    {
                         self.job
                             .log()
                             .out_of_starts(&window.period.to_string(), limit);
+                        Meter::new(self.job.metric_label).end(telemetry::outcome_of(&error));
                     }
                     self.progress.last_error = Some(error);
-                    self.progress.pause_after_rejection();
+                    self.progress.pause_for_starts(starts, Duration::MAX);
                 }
                 Err(NoRun::Failed(error)) => {
                     if self.is_fatal(&error) {
@@ -227,7 +228,9 @@ impl Repeater {
             _ => "its body returned an error",
         };
         self.job.log().failed(&period.to_string(), reason, &text);
-        self.progress.pause_after_failure(self.job.max_retries);
+        let left = self.open_until(&period).map(|end| end.left(&Moment::now()));
+        self.progress
+            .pause_after_failure(&self.job, left.unwrap_or_default());
     }
 
     /// Whether `error` shows that the job can never run. A job that the store has served before
@@ -252,6 +255,7 @@ impl Repeater {
     fn set_done(&mut self) {
         self.unsettled.due.advance(&self.job, &self.progress.period);
         (self.was_served, self.progress.is_open) = (true, false);
+        self.progress.watch = None;
         self.progress.pause(Duration::MAX);
     }
 
@@ -260,15 +264,26 @@ impl Repeater {
             let period = self.progress.period.clone();
             let error = self.progress.last_error.take();
             self.unsettled.add_unknown(&self.job, period, error);
+            self.progress.watch_for_success(&self.job);
         }
     }
 
-    /// Sleeps for part of `wait`, and uses that time to settle earlier periods.
+    /// Sleeps for part of `wait`, and uses that time to settle earlier periods and to poll.
     async fn idle(&mut self, wait: Duration) {
         let (start, mut sleep) = (Moment::now(), LONGEST_SLEEP);
         if !self.unsettled.is_empty() {
             sleep = self.progress.first_pause();
             timer::timeout(wait, Box::pin(self.unsettled.settle(&self.job, sleep))).await;
+        }
+        if let Some(watch) = &mut self.progress.watch {
+            let until_read = watch.time_until_read();
+            sleep = sleep.min(until_read.saturating_add(start.elapsed()));
+            if until_read.is_zero() {
+                watch.schedule_read(&self.progress.period);
+                let starts = watch.starts;
+                let left = wait.saturating_sub(start.elapsed());
+                timer::timeout(left, Box::pin(self.poll_store(starts))).await;
+            }
         }
         timer::sleep(
             sleep
@@ -277,6 +292,26 @@ impl Repeater {
                 .max(MIN_DELAY),
         )
         .await;
+    }
+
+    /// Looks for a success, and ends the pause if the store no longer has the `known` starts.
+    async fn poll_store(&mut self, known: Option<CountedStarts>) {
+        let lock = &self.job.lock;
+        let period = &self.progress.period;
+        let found = lock.find_note(USED_UP, period, true, LONGEST_SLEEP).await;
+        if matches!(found, Ok(Found::Noted)) {
+            if self.progress.is_open {
+                Meter::new(self.job.metric_label).end("skipped");
+            }
+            return self.set_done();
+        }
+        if let Some(known) = known {
+            let starts = lock.read_starts(true, LONGEST_SLEEP).await;
+            // After an error, the next attempt retries and reports it.
+            if !starts.is_ok_and(|starts| CountedStarts::of(period, &starts) == known) {
+                self.progress.pause(Duration::ZERO);
+            }
+        }
     }
 
     /// Waits for the lock until the window closes, or until `stop`.
@@ -325,48 +360,35 @@ impl Repeater {
                 return Err(NoRun::Stopped);
             }
             let latest = self.open_until(period).ok_or(NoRun::Outdated)?;
+            let mut starts = CountedStarts::default();
+            let mut backoff = Duration::ZERO;
+            let is_due = |counted: CountedStarts| {
+                starts = counted;
+                if job.max_starts.is_some_and(|limit| counted.count < limit) {
+                    backoff = self
+                        .progress
+                        .backoff(counted, window, self.created.elapsed());
+                }
+                backoff.is_zero()
+            };
             // A stop does not interrupt this, because with `any_result` it marks the period as
             // done.
             let begun = job
-                .begin(guard, period.clone(), room, &mut meter, latest)
+                .begin(guard, period.clone(), room, &mut meter, latest, is_due)
                 .await;
-            let guard = begun.map_err(NoRun::Failed)?.ok_or(NoRun::Outdated)?;
-            Ok(Run { guard, drained })
+            match begun {
+                Ok(Some(guard)) => Ok(Run { guard, drained }),
+                Ok(None) if backoff.is_zero() => Err(NoRun::Outdated),
+                Ok(None) => Err(NoRun::Backoff(starts, backoff)),
+                Err(error @ LockError::TooManyStarts { .. }) => Err(NoRun::AtLimit(starts, error)),
+                Err(error) => Err(NoRun::Failed(error)),
+            }
         };
         Box::pin(begin).await.inspect_err(|reason| match reason {
             NoRun::Done | NoRun::RunsElsewhere => meter.end("skipped"),
             NoRun::Failed(error) => meter.end(telemetry::outcome_of(error)),
+            NoRun::Backoff(..) | NoRun::AtLimit(..) => meter.discard(),
             NoRun::Outdated | NoRun::Stopped => {}
         })
-    }
-}
-
-impl Run {
-    /// Runs `body` until it is done, or the lock is lost.
-    pub(super) async fn poll_body(
-        &self,
-        body: Pin<&mut impl Future<Output = Result<(), String>>>,
-        stop: Pin<&mut impl Future>,
-    ) -> RunResult {
-        let body = pin!(caught(body));
-        // `stop` may have to tell the body to finish.
-        let result = match select(pin!(self.guard.run_body(body)), stop).await {
-            Either::Left((result, _)) => result,
-            Either::Right((_, run)) => {
-                self.guard.stop.send();
-                run.await
-            }
-        };
-        match result {
-            Ok(Ok(Ok(()))) if self.guard.is_held() => Ok(()),
-            Ok(Ok(Err(text))) if self.guard.stop.was_seen() => Err((JobFailure::Cancelled, text)),
-            Ok(Ok(Err(text))) => Err((JobFailure::Error, text)),
-            Ok(Err(_)) => Err((JobFailure::Panic, "it panicked".to_owned())),
-            Err(LockError::Lost {
-                reason: LossReason::ShutDown,
-                ..
-            }) => Err((JobFailure::Cancelled, "a shutdown cancelled it".to_owned())),
-            _ => Err((JobFailure::Lost, LOST.to_owned())),
-        }
     }
 }
