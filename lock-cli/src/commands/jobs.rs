@@ -54,6 +54,7 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
     local::name_directory(&args.store)?;
     let keys = match &named {
         Some(key) if args.forget => return forget(&store, key).await,
+        Some(key) if args.reset_starts => return reset_starts(&store, key).await,
         Some(key) => vec![key.clone()],
         None => list(&store, prefix).await?,
     };
@@ -94,6 +95,27 @@ async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
             &"the job still appears in `fencelock jobs` until the period that follows its \
              last run has ended",
         );
+    }
+    Ok(0)
+}
+
+/// Deletes the counted starts under the job's lock, so that a run in progress stays counted.
+async fn reset_starts(store: &Store, key: &LockKey) -> Result<u8, Failure> {
+    let delete = async {
+        // A quorum counts no starts, and neither does a job whose key is too long.
+        match (&store.members()[..], key.__helper("starts")) {
+            ([server], Some(starts)) => server.force_release(&starts).await,
+            _ => Ok(None),
+        }
+    };
+    // Keep the default ttl, so that the job is not blocked for long if this process is killed.
+    let locks = store.locks().with_prefix(key.prefix()).with_process_label();
+    let lock = locks.lock(key.name());
+    if lock.try_run(async |_| delete.await).await??.is_some() {
+        print_lines(&format!("reset the starts of the job {key}\n"))?;
+    } else {
+        print_lines(&format!("the job {key} has no counted starts\n"))?;
+        Job::default().suggest_prefix(&store.locks(), key).await;
     }
     Ok(0)
 }

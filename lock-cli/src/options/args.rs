@@ -178,6 +178,10 @@ pub(crate) struct Jobs {
     #[arg(long, requires = "key", conflicts_with_all = ["max_age", "json"])]
     pub(crate) forget: bool,
 
+    /// Give a job new starts: delete its counted starts. A period that is done stays done
+    #[arg(long, requires = "key", conflicts_with_all = ["max_age", "json", "forget"])]
+    pub(crate) reset_starts: bool,
+
     /// Print a JSON object on each line
     #[arg(long)]
     pub(crate) json: bool,

@@ -345,6 +345,10 @@ With --max-age, the exit code is 1 if a job has not succeeded within that time, 
 found. A job that has never run is not listed, so pass --key when you monitor a job. Use --forget to
 remove a retired job. It stays listed until the end of the period after its last run.
 
+--reset-starts deletes the counted starts of all periods. It needs the job's lock, so it exits with
+75 during a run. A spawned job notices the reset within five minutes. The reset does not override a
+success, the latest start, with_max_retries or any_result.
+
 JSON fields of a job:
   key, prefix    the whole key, and the part of it that is the prefix
   overdue        whether the job has exceeded --max-age, or null without that option

@@ -68,3 +68,30 @@ fn the_limit_needs_a_migrated_table_on_postgresql() {
     assert_eq!(code(stage.run(&limited, "exit 3")), 3);
     assert_eq!(code(stage.run(&limited, "exit 3")), 80);
 }
+
+#[test]
+fn a_reset_gives_new_starts_but_neither_during_a_run_nor_after_a_success() {
+    for stage in Stage::of_each_store() {
+        let limited = format!("{} --max-starts 2", daily());
+        assert_eq!(code(stage.run(&limited, "exit 3")), 3);
+        let job: Value = printed(stage.tool(["jobs", "--json"])).parse().unwrap();
+        let key = job["key"].as_str().unwrap();
+        let reset = || stage.tool(["jobs", "--key", key, "--reset-starts"]);
+        assert_eq!(code(stage.tool(["jobs", "--reset-starts"])), 64);
+
+        let script = "echo > runs; until [ -e end ]; do sleep 0.1; done; exit 3";
+        let run = Tool::start(stage.run(&limited, script));
+        stage.read("runs");
+        assert_eq!(code(reset()), 75);
+        std::fs::write(stage.path("end"), "").unwrap();
+        assert_eq!(run.code(), 3);
+        assert_eq!(code(stage.run(&limited, "true")), 80);
+
+        assert!(printed(reset()).starts_with("reset the starts") && stage.is_free());
+        assert!(printed(reset()).contains("has no counted starts"));
+        assert_eq!(code(stage.run(&limited, "exit 3")), 3);
+        assert_eq!(code(stage.run(&limited, "true")), 0);
+        assert_eq!(code(reset()), 0);
+        assert_eq!(code(stage.run(&limited, "exit 3")), 0);
+    }
+}

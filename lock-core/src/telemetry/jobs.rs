@@ -71,7 +71,8 @@ impl<'a> JobLog<'a> {
         let report = Report {
             period: Some(period),
             reason: Some(format!(
-                "none of its starts ({limit}) succeeded; to run it again, raise or remove the limit"
+                "none of its starts ({limit}) succeeded; to run it again, raise or remove the \
+                 limit, or use `fencelock jobs --reset-starts`"
             )),
             ..self.report(Severity::Error, message, None)
         };
