@@ -35,6 +35,7 @@ mod calendar {
 }
 mod history {
     pub(super) mod event;
+    pub(super) mod no_result;
     pub(super) mod reader;
     mod record;
     pub(super) mod recorder;

@@ -26,7 +26,13 @@ pub(crate) fn ended(
 /// Creates the counters of failed runs, so that an alert sees the first failure as an increase.
 pub(crate) fn register(name: &'static str) {
     #[cfg(feature = "metrics")]
-    for outcome in ["failed", "lost", "unrecorded"] {
+    for outcome in [
+        "failed",
+        "lost",
+        "unrecorded",
+        "no_result",
+        "too_many_starts",
+    ] {
         let labels = [("name", name), ("outcome", outcome)];
         metric!(counter("fencelock_job_runs_total", &labels).increment(0));
     }

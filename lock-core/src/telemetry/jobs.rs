@@ -2,7 +2,7 @@
 
 use super::catch_panic;
 use super::cause::Keys;
-use super::report::{Report, Severity};
+use super::report::{Report, Severity, has_subscriber};
 use crate::types::error::{LockError, LossReason};
 
 /// The run for `period` does not start, because the run for the period `running` still holds the
@@ -43,6 +43,21 @@ impl<'a> JobLog<'a> {
             reason: Some(reason.to_owned()),
             body_error: Some(error),
             ..self.report(Severity::MissedWork, "a job has failed", None)
+        };
+        report.send();
+    }
+
+    /// An earlier run, usually of another process, has neither its lock nor a recorded result.
+    pub(crate) fn no_result(self, period: &str) {
+        let reason = "its process was killed or paused, or could not reach the store";
+        let report = Report {
+            period: Some(period),
+            reason: Some(self.with_naming_advice(reason.to_owned())),
+            ..self.report(
+                Severity::MissedWork,
+                "a run of a job has left no result",
+                None,
+            )
         };
         report.send();
     }
@@ -111,6 +126,14 @@ impl<'a> JobLog<'a> {
     pub(crate) fn cannot_run(self, error: &LockError) {
         let report = self.report(Severity::Error, "a job cannot run", Some(error));
         report.send();
+    }
+
+    /// Without a name, the lines of different jobs on standard error are equal.
+    fn with_naming_advice(self, mut reason: String) -> String {
+        if self.name.is_none() && !has_subscriber() {
+            reason.push_str("; to see which job, use `with_name`");
+        }
+        reason
     }
 
     fn report(self, severity: Severity, message: &'a str, error: Option<&LockError>) -> Report<'a> {

@@ -143,11 +143,11 @@ fn later(record: Option<JobEvent>, note: Option<JobEvent>) -> Option<JobEvent> {
         .or(record)
 }
 
-fn is_later(note: &JobEvent, record: &JobEvent) -> bool {
+pub(super) fn is_later(note: &JobEvent, record: &JobEvent) -> bool {
     record.period != note.period && record.time < note.time
 }
 
-fn event_of(run: &JobRun) -> Option<JobEvent> {
+pub(super) fn event_of(run: &JobRun) -> Option<JobEvent> {
     Some(JobEvent {
         outcome: match run.state {
             JobState::Running => JobOutcome::Running,

@@ -5,7 +5,7 @@
 //! as long as the write that marks a period as done would be.
 //!
 //! A run that is killed leaves a start without a result. The next start replaces that record, so it
-//! first saves the old record as the last failure.
+//! first saves the old record as the last failure, and then reports it.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::{join, select, try_join_all};
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
+use super::no_result::ReportOptions;
 use super::record::{FAILURE, Record, Records, START, SUCCESS, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::api::locks::SHUTDOWN_LIMIT;
@@ -46,8 +47,13 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    pub(crate) fn start(lock: &DistributedLock, lease: Arc<Lease>, period: &Period) -> Self {
-        let (writer, record) = Writer::new(lock, period, JobOutcome::Running);
+    pub(crate) fn start(
+        lock: &DistributedLock,
+        lease: Arc<Lease>,
+        period: &Period,
+        report: ReportOptions,
+    ) -> Self {
+        let (writer, record) = Writer::new(lock, period, JobOutcome::Running, report);
         lease.spawner().spawn(writer.clone().job(record.clone()));
         Self {
             start: Some((writer, record)),
@@ -97,16 +103,17 @@ impl std::fmt::Debug for Recorder {
 }
 
 /// Records that a call for `period` gave up because the lock was busy.
-pub(crate) fn record_skip(lock: &DistributedLock, period: &Period) {
-    let (writer, record) = Writer::new(lock, period, JobOutcome::Skipped);
+pub(crate) fn record_skip(lock: &DistributedLock, period: &Period, report: ReportOptions) {
+    let (writer, record) = Writer::new(lock, period, JobOutcome::Skipped, report);
     if let Ok(schedule) = lock.context.schedule(lock.key()) {
         schedule.spawner().spawn(writer.job(record));
     }
 }
 
 #[derive(Clone)]
-struct Writer {
-    job: DistributedLock,
+pub(super) struct Writer {
+    pub(super) job: DistributedLock,
+    pub(super) report: ReportOptions,
     retention: Duration,
 }
 
@@ -125,28 +132,35 @@ impl Job for Writing {
         let (writer, record) = (&self.writer, &self.record);
         // The end of a runtime waits for this job.
         let patience = delay.as_ref().map_or(LONGEST_REFUSAL, |_| Duration::ZERO);
+        // After the end of a runtime, this job runs on the library's thread, which must not print.
+        let may_report = delay.is_none();
         let write = pin!(async {
             let written = match record.event.outcome {
                 JobOutcome::Done => writer.write_result(SUCCESS, record, patience).await,
                 JobOutcome::Failed(_) => writer.write_result(FAILURE, record, patience).await,
-                _ => writer.write_start(record).await,
+                _ => writer.write_start(record, may_report).await,
             };
             if let Err(error) = written {
                 telemetry::jobs::history_not_written(&error);
             }
         });
-        // A slow history write must not make a shutdown fail.
-        let out_of_time = pin!(async {
-            writer.job.store().closed().await;
-            timer::sleep(divide(SHUTDOWN_LIMIT, 2)).await;
-        });
-        select(write, out_of_time).await;
+        select(write, pin!(writer.out_of_time())).await;
     }
+}
+
+/// How long a shutdown waits for the history. A slow write must not make the shutdown fail.
+pub(super) fn shutdown_grace() -> Duration {
+    divide(SHUTDOWN_LIMIT, 2)
 }
 
 impl Writer {
     /// The writer for a call of `period`, and the first record of that call.
-    fn new(job: &DistributedLock, period: &Period, outcome: JobOutcome) -> (Self, Record) {
+    fn new(
+        job: &DistributedLock,
+        period: &Period,
+        outcome: JobOutcome,
+        report: ReportOptions,
+    ) -> (Self, Record) {
         let event = JobEvent {
             outcome,
             period: period.to_string(),
@@ -155,7 +169,14 @@ impl Writer {
             label: job.options().label().map(str::to_owned),
         };
         let (job, retention) = (job.clone(), period.retention());
-        (Self { job, retention }, Record::new(event))
+        (
+            Self {
+                job,
+                report,
+                retention,
+            },
+            Record::new(event),
+        )
     }
 
     fn job(self, record: Record) -> Writing {
@@ -166,8 +187,14 @@ impl Writer {
         }
     }
 
+    /// Resolves when a shutdown no longer waits for the history.
+    pub(super) async fn out_of_time(&self) {
+        self.job.store().closed().await;
+        timer::sleep(shutdown_grace()).await;
+    }
+
     /// Writes a start or a skip. If the previous start has no result, saves it as the last failure.
-    async fn write_start(&self, record: &Record) -> Result<(), LockError> {
+    async fn write_start(&self, record: &Record, may_report: bool) -> Result<(), LockError> {
         let stored = try_join_all(Records::KEYS.map(|key| self.read(key))).await?;
         let (records, period) = (Records::parse(&stored), &record.event.period);
         let stored_at = |key| {
@@ -185,35 +212,44 @@ impl Writer {
         }
         let write = async {
             // After a conflict with another writer, a skip gives up, but a start retries.
-            if self.swap(START, stored_at(START), record, 0).await? || is_skip {
-                return Ok(());
+            let is_written = self.swap(START, stored_at(START), record, 0).await?;
+            if is_written || is_skip {
+                return Ok(is_written);
             }
             for attempt in 1..ATTEMPTS {
                 let stored = self.read(START).await?;
                 if self.swap(START, stored.as_ref(), record, attempt).await? {
-                    break;
+                    return Ok(true);
                 }
             }
-            Ok(())
+            Ok(false)
         };
+        let mut dead_run = None;
         let keep_last = async {
             // A short run may have recorded its own failure already.
             let is_outdated = records
                 .failure
                 .as_ref()
                 .is_some_and(|it| it.run == record.run);
-            let open = records
-                .open_start()
-                .filter(|it| it.run != record.run && !is_outdated);
-            if let Some(open) = open
-                && self.has_died(open, record).await?
-            {
+            dead_run = match records.open_start() {
+                Some(open) if open.run == record.run || is_outdated => None,
+                Some(open) => self.has_died(open, record).await?.then(|| open.clone()),
+                None => self.unrecorded_run(&records, record).await?,
+            };
+            if let Some(open) = dead_run.as_ref().and(records.open_start()) {
                 let died = open.with_outcome(JobOutcome::Failed(JobFailure::NoResult));
                 self.swap(FAILURE, stored_at(FAILURE), &died, 0).await?;
             }
             Ok(())
         };
         let (written, kept) = join(write, keep_last).await;
+        // Several machines can skip at the same time, but only one replaces the record.
+        if let Some(start) = dead_run
+            && may_report
+            && (!is_skip || matches!(written, Ok(true)))
+        {
+            self.report_no_result(start);
+        }
         written.and(kept)
     }
 
@@ -306,7 +342,7 @@ impl Writer {
         Ok(true)
     }
 
-    async fn read(&self, kind: &str) -> Result<Option<Holder>, LockError> {
+    pub(super) async fn read(&self, kind: &str) -> Result<Option<Holder>, LockError> {
         self.inspect(&self.job.note(kind)?.key).await
     }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::OncePer;
 #[cfg(doc)]
 use crate::api::lock::DistributedLock;
+use crate::jobs::history::no_result::ReportOptions;
 use crate::telemetry::jobs::JobLog;
 
 impl OncePer {
@@ -65,7 +66,7 @@ impl OncePer {
         self
     }
 
-    /// Names a [repeated](Self::spawn) job in the log. Default: its key if
+    /// Names the job in the log. Default: its key if
     /// [`with_key_in_logs`](crate::Locks::with_key_in_logs) allows that, or else its
     /// [metric label](Self::with_metric_label).
     pub fn with_name(mut self, name: impl Into<String>) -> Self {
@@ -82,6 +83,9 @@ impl OncePer {
 
     /// Marks the period as done before the job starts. The job then never runs twice, even if it
     /// fails or its machine dies. Use it for a job that sends mail, for example.
+    ///
+    /// No replica takes over from a run that is killed. So the log and the metrics may report that
+    /// it has left no result only when the job starts in the next period.
     pub fn any_result(mut self) -> Self {
         self.any_result = true;
         self
@@ -107,6 +111,14 @@ impl OncePer {
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
         self.metric_label = Some(name);
         self
+    }
+
+    pub(super) fn report_options(&self) -> ReportOptions {
+        ReportOptions {
+            name: self.log().name.map(str::to_owned),
+            metric_label: self.metric_label,
+            any_result: self.any_result,
+        }
     }
 
     /// The log of this job. A lock's name can be personal data, so the metric label is the

@@ -165,7 +165,7 @@ impl OncePer {
             Some(other) => telemetry::jobs::overdue(&period.to_string(), &other.period),
             None => {}
         }
-        record_skip(&self.lock, period);
+        record_skip(&self.lock, period, self.report_options());
         Err(busy)
     }
 
@@ -214,7 +214,7 @@ impl OncePer {
         // Restart the progress timeout, so that the body gets all of it.
         guard.checkpoint();
         Ok(Some(PeriodGuard {
-            recorder: Recorder::start(&lock, guard.lease(), &period),
+            recorder: Recorder::start(&lock, guard.lease(), &period, self.report_options()),
             running,
             start: start.map(StartEntry::begin_run),
             stop: StopSignal::default(),
