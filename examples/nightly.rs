@@ -26,6 +26,7 @@ pub fn every_night(locks: &Locks, app: Arc<App>) -> JobHandle {
     locks
         .lock("nightly")
         .once_per(Per::Day)
+        .with_name("backup")
         .with_offset(HOUR.saturating_mul(3))
         .with_latest_start(HOUR.saturating_mul(5))
         .spawn(async move |guard| app.backup(guard.period().name()).await)

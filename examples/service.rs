@@ -1,9 +1,9 @@
 //! A web shop with a lock for each order, a leader's loop, a daily job and a graceful stop:
-//! `cargo run --features files --example service`. `LOCK_URL` names the store, and `ADDRESS` the
-//! address to listen on. The route `/metrics` has the series for `service/alerts.yaml`.
+//! `cargo run --features files,tracing --example service`. `LOCK_URL` names the store, and
+//! `ADDRESS` the address to listen on. `/metrics` has the series for `service/alerts.yaml`.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
-use std::{env, error::Error, time::Duration};
+use std::{env, error::Error, process::ExitCode, time::Duration};
 
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
@@ -11,12 +11,24 @@ use axum::{Router, http::StatusCode};
 use fencelock::{FencingToken, FileBackend, JobHandle, LockError, Locks, Per, Term};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, signal, sync::watch};
+use tracing_subscriber::filter::LevelFilter;
 
 /// Becomes `true` when the service should stop.
 type Stop = watch::Receiver<bool>;
 
+/// Logs warnings, such as the error of a failed job, and runs the service.
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn Error>> {
+pub async fn main() -> ExitCode {
+    let log = tracing_subscriber::fmt().with_max_level(LevelFilter::WARN);
+    log.with_writer(std::io::stderr).init();
+    if let Err(error) = start().await {
+        eprintln!("error: {error}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn start() -> Result<(), Box<dyn Error>> {
     let metrics = record_metrics()?;
     run(connect().await?, metrics).await
 }
@@ -59,6 +71,7 @@ pub async fn run(locks: Locks, metrics: PrometheusHandle) -> Result<(), Box<dyn 
         .lock("report")
         .once_per(Per::Day)
         .with_max_starts(3) // a report that crashes its process must not stop all replicas
+        .with_name("report")
         .with_metric_label("report");
     let job = daily.spawn(async |guard| send_report(guard.period().name()).await);
     // Each part returns after the signal. An error in one of them ends the other two.

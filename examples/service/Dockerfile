@@ -6,7 +6,8 @@ FROM rust:1-bookworm AS build
 ARG STORES=kubernetes-client
 WORKDIR /source
 COPY . .
-RUN cargo build --release --locked --package fencelock --example service --features "files,$STORES"
+RUN cargo build --release --locked --package fencelock --example service \
+    --features "files,tracing,$STORES"
 
 FROM debian:bookworm-slim
 # The CA certificates, for a store with TLS.

@@ -179,6 +179,22 @@ async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_25_s() {
     assert_eq!(signalled.elapsed().as_secs(), 25);
 }
 
+#[test]
+fn an_error_of_the_service_is_printed_as_a_sentence() {
+    if std::env::var_os(TTL).is_some() {
+        return assert_eq!(example::main(), std::process::ExitCode::FAILURE);
+    }
+    let name = "service::an_error_of_the_service_is_printed_as_a_sentence";
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "--nocapture", name])
+        .envs([(TTL, "1"), ("LOCK_URL", "unknown://")])
+        .output()
+        .unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{text}");
+    assert!(text.starts_with("error: ") && !text.contains('{'), "{text}");
+}
+
 fn send_signal(signal: &str, process: u32) {
     let kill = format!("kill -s {signal} {process}");
     let kill = Command::new("sh").args(["-c", &kill]).status();

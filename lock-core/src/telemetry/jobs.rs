@@ -38,9 +38,15 @@ pub(crate) struct JobLog<'a> {
 impl<'a> JobLog<'a> {
     /// A run has failed. `reason` is the kind of failure, and `error` may be the text of the body.
     pub(crate) fn failed(self, period: &str, reason: &str, error: &str) {
+        let mut reason = reason.to_owned();
+        if reason != error && !has_subscriber() {
+            reason.push_str(
+                "; to see the error, enable the feature `tracing` and install a subscriber",
+            );
+        }
         let report = Report {
             period: Some(period),
-            reason: Some(reason.to_owned()),
+            reason: Some(self.with_naming_advice(reason)),
             body_error: Some(error),
             ..self.report(Severity::MissedWork, "a job has failed", None)
         };

@@ -57,7 +57,11 @@ async fn a_failed_run_is_printed_once_a_minute_without_its_error() {
         assert_eq!(lines.len(), 2, "{lines:?}");
         for line in lines {
             assert!(line.starts_with("warning: a job has failed (job \"report\", hour 20"));
-            assert!(line.ends_with("): its body returned an error"), "{line}");
+            assert!(line.contains("): its body returned an error; "), "{line}");
+            assert!(
+                !line.contains("secret") && !line.contains("with_name"),
+                "{line}"
+            );
         }
         return;
     }
@@ -118,4 +122,21 @@ async fn nothing_is_printed_if_there_is_a_subscriber() {
     let _tracing = tracing::subscriber::set_default(tracing_subscriber::registry());
     let invalid = job(&Locks::new(crate::store()), Per::Hour).with_offset(HOUR);
     assert!(invalid.spawn(async |_| anyhow::Ok(())).has_ended());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failure_says_how_to_see_its_job_and_its_error() {
+    if let Some(lines) = stderr_of("a_failure_says_how_to_see_its_job_and_its_error") {
+        let line = &lines[0];
+        assert!(
+            line.contains("`with_name`") && line.contains("feature `tracing`"),
+            "{line}"
+        );
+        return assert!(!line.contains("secret"), "{line}");
+    }
+    let hourly = Locks::new(crate::store())
+        .lock("secret")
+        .once_per(Per::Hour);
+    hourly.spawn(async |_| Err::<(), _>("secret"));
+    sleep(SECOND).await;
 }
