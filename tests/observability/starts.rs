@@ -74,3 +74,17 @@ async fn a_period_whose_note_was_taken_back_is_logged_if_its_window_closes() {
     assert!(text.contains("a job gives up a period"), "{text}");
     assert!(!text.contains("a job has failed"), "{text}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_daily_job_that_becomes_hourly_has_missed_no_period() {
+    let text = log_of(async || {
+        let lock = Locks::new(MemoryBackend::new()).lock("secret");
+        let daily = lock.clone().once_per(Per::Day);
+        daily.with(async |_| anyhow::Ok(())).await.unwrap();
+        sleep(9 * 120 * TTL).await;
+        lock.once_per(Per::Hour).spawn(async |_| anyhow::Ok(()));
+        sleep(TTL).await;
+    })
+    .await;
+    assert!(!text.contains("missed"), "{text}");
+}

@@ -27,6 +27,10 @@ pub(super) fn log_gap(job: &OncePer, period: &Period) {
 }
 
 fn periods_between(last: &JobEvent, period: &Period) -> usize {
+    // The job had another length of period then, and the time of the change is unknown.
+    if !last.period.starts_with(&format!("{} ", period.bounds.per)) {
+        return 0;
+    }
     let began = Timestamp::try_from(last.began()).unwrap_or(Timestamp::MAX);
     let earlier = successors(period.bounds.previous().ok(), |next| next.previous().ok());
     // The names are compared too, because the clock of another machine can be behind.
