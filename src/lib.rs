@@ -26,7 +26,10 @@
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
-//! | [`OncePer`] | jobs that succeed once per day, or per other period (feature `calendar`) |
+#![cfg_attr(
+    feature = "calendar",
+    doc = "| [`OncePer`] | jobs that succeed once per day, or per other period |"
+)]
 //! | [`LockError`] | what can go wrong, and what it means |
 //! | [`LockOptions`] | all settings and their defaults |
 //! | [`GuardPolicy`], [`LocalHandoff`] | what dropping a guard does, and how often a released lock passes to a waiter of the same process |
