@@ -89,3 +89,25 @@ async fn a_job_that_can_never_run_is_due_from_its_start() {
     assert!(job.spawn(async |_| anyhow::Ok(())).has_ended());
     assert!((0.0..0.01).contains(&due(&recorder, midnight)));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_job_with_a_limit_notices_a_run_by_hand_within_five_minutes() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    // The job is at its limit, has no retries left, or is past its latest start.
+    for (hour, retries) in [(4, 9), (4, 0), (9, 9)] {
+        let recorder = PrometheusBuilder::new().build_recorder();
+        let _metrics = metrics::set_default_local_recorder(&recorder);
+        let midnight = next_midnight().await;
+        let store = MemoryBackend::new();
+        let job = nightly(store.client())
+            .with_max_starts(3)
+            .with_max_retries(retries);
+        let job = job.spawn(async |_| Err::<(), _>("broken"));
+        sleep(hour * HOUR).await;
+        assert_eq!(due(&recorder, midnight), 3.0);
+        nightly(store).with(async |_| anyhow::Ok(())).await.unwrap();
+        sleep(HOUR / 12).await;
+        assert_eq!(due(&recorder, midnight), 27.0, "{hour}, {retries}");
+        job.stop();
+    }
+}

@@ -18,6 +18,7 @@ mod elections;
 mod exporters;
 mod jobs;
 mod logs;
+mod no_result;
 mod observers;
 mod outages;
 mod starts;

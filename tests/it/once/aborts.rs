@@ -40,15 +40,15 @@ async fn a_replica() {
 struct Replica(Child);
 
 impl Replica {
-    /// `library` is libfaketime, which starts the wall clock of the process at noon of `day`.
-    fn start(url: &str, directory: &Path, library: &str, day: &str) -> Self {
+    /// `library` is libfaketime, which starts the wall clock of the process at `hour` of `day`.
+    fn start(url: &str, directory: &Path, library: &str, day: &str, hour: usize) -> Self {
         let mut command = Command::new("sh");
         command
             .args(["-c", r#"ulimit -c 0; LD_PRELOAD=$LIBRARY exec "$@""#, "sh"])
             .arg(env::current_exe().unwrap())
             .args(["--exact", "once::aborts::a_replica"])
             .envs([(URL, url), ("LIBRARY", library), ("TZ", "UTC")])
-            .env("FAKETIME", format!("@{day} 12:00:00"))
+            .env("FAKETIME", format!("@{day} {hour}:00:00"))
             .env("DONT_FAKE_MONOTONIC", "1")
             .current_dir(directory)
             .stdout(Stdio::null());
@@ -74,7 +74,9 @@ fn assert_three_starts_on_each_day(url: &str) {
     for day in ["2030-03-01", "2030-03-02"] {
         let directory = Directory::new();
         let read = |name| fs::read_to_string(directory.path().join(name)).unwrap_or_default();
-        let start = || Replica::start(url, directory.path(), library.trim(), day);
+        // The clock of a restarted replica is an hour later, so it does not wait for the backoff.
+        let hour = || 12 + read("starts").lines().count();
+        let start = || Replica::start(url, directory.path(), library.trim(), day, hour());
         let mut replicas = [start(), start()];
         let limit = format!("job=\"import\" period=\"day {day}\" reason=\"none of its starts (3)");
         lock_testkit::eventually_blocking("both replicas have logged the limit", || {

@@ -104,7 +104,11 @@ async fn replicas_share_the_limit_and_run_again_in_the_next_period() {
     let (first, second) = tokio::join!(replica(), replica());
     let mut all = [first, second].concat();
     all.sort_unstable();
-    assert_eq!(all, [0, 0, 10, 3599, 3599, 3609]);
+    // A stored time has whole seconds.
+    assert!(
+        matches!(all[..], [0, 36..=38, 360..=363, 3599, 3635, 3959]),
+        "{all:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

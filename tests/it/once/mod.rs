@@ -7,6 +7,7 @@
     target_os = "linux"
 ))]
 mod aborts;
+mod backoff;
 mod calendar;
 mod first_start;
 mod history;

@@ -1,5 +1,8 @@
 //! Three replicas of a job with a limit on its starts and a body that watches the stop signal. They
-//! are killed and stopped at random, and their store has outages.
+//! are killed and stopped at random, and their store has outages. [`progress`] injects one fault
+//! in each period, which must then succeed.
+
+mod progress;
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -64,6 +67,15 @@ impl Drop for Running<'_> {
 }
 
 impl World {
+    fn new() -> Arc<Self> {
+        Arc::new(Self {
+            store: crate::store(),
+            epoch: Moment::now(),
+            runs: Mutex::default(),
+            random: Mutex::new(fastrand::Rng::with_seed(lock_testkit::seed())),
+        })
+    }
+
     fn below(&self, limit: u32) -> u32 {
         self.random.lock().unwrap().u32(..limit)
     }
@@ -80,11 +92,16 @@ impl World {
         Running(self, runs.len() - 1)
     }
 
-    async fn body(&self, guard: &PeriodGuard) -> Result<(), LockError> {
+    async fn enter(&self, guard: &PeriodGuard) -> Running<'_> {
         let running = self.begin_run(guard.period());
         let done = (JobState::Done, guard.period().to_string());
         let was_done = states(&self.store).await.contains(&done);
         running.update(|run| run.was_done = was_done);
+        running
+    }
+
+    async fn body(&self, guard: &PeriodGuard) -> Result<(), LockError> {
+        let running = self.enter(guard).await;
         if let Ok(error) = timeout(self.below(90) * SECOND, guard.stopped()).await {
             running.update(|run| run.was_stopped = true);
             return Err(error);
@@ -104,11 +121,15 @@ struct Replica {
 
 impl Replica {
     fn start(world: &Arc<World>, window: Window) -> Self {
-        let client = world.store.client();
-        let locks = Locks::new(client.clone());
         let world = Arc::clone(world);
-        let job = options(job(&locks, PER), window);
-        let handle = job.spawn(async move |guard| world.body(guard).await);
+        Self::spawn(world.store.client(), |locks| {
+            options(job(locks, PER), window).spawn(async move |guard| world.body(guard).await)
+        })
+    }
+
+    fn spawn(client: MemoryBackend, spawn_job: impl FnOnce(&Locks) -> JobHandle) -> Self {
+        let locks = Locks::new(client.clone());
+        let handle = spawn_job(&locks);
         Self {
             client,
             locks,
@@ -132,12 +153,7 @@ impl Replica {
 /// Returns the runs, and the beginning of each period by its name.
 async fn simulate(window: Window, periods: u32) -> (Vec<Run>, BTreeMap<String, Duration>) {
     into_next(PER, Duration::ZERO).await;
-    let world = Arc::new(World {
-        store: crate::store(),
-        epoch: Moment::now(),
-        runs: Mutex::default(),
-        random: Mutex::new(fastrand::Rng::with_seed(lock_testkit::seed())),
-    });
+    let world = World::new();
     let until = |time: Duration| sleep(time.saturating_sub(world.epoch.elapsed()));
     until(window.opens - SECOND).await;
     let mut replicas = [(); 3].map(|()| Replica::start(&world, window));
