@@ -300,6 +300,8 @@ impl Writer {
                 self.swap(key, stored.as_ref(), record, attempt).await
             };
             match written.await {
+                // The next run may just have stored this one as a run without a result.
+                Ok(false) if attempt == 0 => {}
                 Ok(false) | Err(LockError::Backend { .. } | LockError::Unknown { .. })
                     if !is_last => {}
                 written => return written.map(drop),
