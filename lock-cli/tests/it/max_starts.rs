@@ -72,7 +72,7 @@ fn the_limit_needs_a_migrated_table_on_postgresql() {
 #[test]
 fn a_reset_gives_new_starts_but_neither_during_a_run_nor_after_a_success() {
     for stage in Stage::of_each_store() {
-        let limited = format!("{} --max-starts 2", daily());
+        let limited = format!("{} --max-starts 2 --done-code 0", daily());
         assert_eq!(code(stage.run(&limited, "exit 3")), 3);
         let job: Value = printed(stage.tool(["jobs", "--json"])).parse().unwrap();
         let key = job["key"].as_str().unwrap();
