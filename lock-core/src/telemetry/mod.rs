@@ -44,6 +44,7 @@ pub(crate) mod loss_log;
 pub(crate) mod misuse;
 pub(crate) mod outage_log;
 pub(crate) mod report;
+pub(crate) mod stderr;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

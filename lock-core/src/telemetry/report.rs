@@ -3,11 +3,10 @@
 //! A report is a tracing event. A program without a subscriber would lose it, so a report that
 //! needs an operator goes to standard error there.
 
-use std::io::{self, Write as _};
 use std::sync::Mutex;
 use std::time::Duration;
 
-use super::catch_panic;
+use super::{catch_panic, stderr};
 use crate::runtime::clock::{self, Moment};
 use crate::runtime::mutex::lock;
 use crate::types::quoted::Quoted;
@@ -23,7 +22,7 @@ static PRINTED: Mutex<Vec<(String, Moment)>> = Mutex::new(Vec::new());
 
 /// How serious a failure is.
 ///
-/// Never use one of the printed levels on the renewal thread: a write to standard error can block.
+/// Never use one of the printed levels on the renewal thread: printing can block for a moment.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Severity {
     /// The work continues in another way.
@@ -31,8 +30,7 @@ pub(super) enum Severity {
     /// The work is retried, or its failure is harmless.
     #[default]
     Warning,
-    /// A job has not done its work. This is a warning that is also printed.
-    #[cfg(feature = "calendar")]
+    /// A job or a leader has not done its work. This is a warning that is also printed.
     MissedWork,
     /// The work has ended, or cannot succeed until an operator acts. This is also printed.
     Error,
@@ -60,7 +58,6 @@ impl Report<'_> {
         catch_panic(|| self.log());
         match self.severity {
             Severity::Info | Severity::Warning => {}
-            #[cfg(feature = "calendar")]
             Severity::MissedWork => self.print("warning"),
             Severity::Error => self.print("error"),
         }
@@ -149,6 +146,5 @@ fn print_limited(line: String) {
         )]
         return eprint!("{text}");
     }
-    // `eprint!` would panic if standard error is closed.
-    let _ = io::stderr().write_all(text.as_bytes());
+    stderr::print(text);
 }

@@ -1,11 +1,10 @@
 //! Warnings about a deployment.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write as _};
 use std::sync::Mutex;
 
 use super::lock;
-use crate::telemetry::catch_panic;
+use crate::telemetry::{catch_panic, stderr};
 
 /// How many warnings are remembered. Further ones may be repeated.
 const MAX_REMEMBERED: usize = 100;
@@ -46,5 +45,5 @@ fn emit(message: &str) {
     if crate::telemetry::report::has_subscriber() {
         return tracing::warn!(target: "fencelock", "{message}");
     }
-    let _ = writeln!(io::stderr(), "fencelock: warning: {message}");
+    stderr::print(format!("fencelock: warning: {message}\n"));
 }

@@ -1,0 +1,79 @@
+//! Writes to standard error, which blocks forever if it is a pipe that nobody reads.
+//!
+//! A thread does the writing. The caller waits for it, because the program may exit next. If that
+//! wait times out, no caller waits again until the thread has written all queued lines.
+
+use std::collections::VecDeque;
+use std::io::{self, Write as _};
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::Duration;
+use std::{process, thread};
+
+use crate::runtime::mutex::lock;
+
+/// How long a caller waits for its line. A busy machine must be able to run the thread by then.
+const TIMEOUT: Duration = Duration::from_millis(250);
+
+/// The capacity of the queue. Beyond it, the oldest line is dropped.
+const MAX_QUEUED: usize = 256;
+
+/// Exists while the thread runs.
+static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
+
+/// Notified when the thread has written all lines.
+static DRAINED: Condvar = Condvar::new();
+
+struct Queue {
+    lines: VecDeque<String>,
+    /// The process of the thread. A forked child does not have the threads of its parent.
+    process: u32,
+    /// Whether a caller's wait has timed out.
+    is_blocked: bool,
+}
+
+/// Prints `line`, which must end with a newline.
+pub(crate) fn print(line: String) {
+    let process = process::id();
+    let mut slot = lock(&QUEUE);
+    slot.take_if(|queue| queue.process != process);
+    let writer = thread::Builder::new().name("fencelock-log".to_owned());
+    if slot.is_none() && writer.spawn(drain).is_err() {
+        // The system has no thread left, which may be the very failure that the line reports.
+        drop(slot);
+        return write(&line);
+    }
+    let queue = slot.get_or_insert_with(|| Queue {
+        lines: VecDeque::new(),
+        process,
+        is_blocked: false,
+    });
+    if queue.lines.len() == MAX_QUEUED {
+        queue.lines.pop_front();
+    }
+    queue.lines.push_back(line);
+    if queue.is_blocked {
+        return;
+    }
+    let waited = DRAINED.wait_timeout_while(slot, TIMEOUT, |slot| slot.is_some());
+    let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
+    if let Some(queue) = slot.as_mut() {
+        queue.is_blocked = true;
+    }
+}
+
+fn drain() {
+    loop {
+        let mut slot = lock(&QUEUE);
+        let Some(line) = slot.as_mut().and_then(|queue| queue.lines.pop_front()) else {
+            *slot = None;
+            return DRAINED.notify_all();
+        };
+        drop(slot);
+        write(&line);
+    }
+}
+
+/// `eprint!` would panic if standard error is closed.
+fn write(line: &str) {
+    let _ = io::stderr().write_all(line.as_bytes());
+}
