@@ -40,6 +40,8 @@ mod service;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
 mod spawned;
+#[cfg(unix)]
+mod stderr;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod stores;
 #[cfg(all(feature = "redis", unix))]
@@ -50,6 +52,7 @@ mod stores;
     reason = "each test target needs a part"
 )]
 mod support;
+mod takeover;
 #[cfg(all(feature = "postgres", feature = "redis", unix))]
 mod two_locks;
 

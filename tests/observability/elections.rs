@@ -95,3 +95,35 @@ async fn a_candidate_that_stops_competing_after_a_panic_logs_one_error() {
         assert_eq!(errors, usize::from(!is_restarted), "{}", log.text());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn during_the_takeover_delay_the_gauge_is_zero_and_the_log_says_why() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let log = Log::default();
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    let gauge = || scrape(&recorder, "fencelock_election_leader{name=\"outbox\"}");
+    let store = MemoryBackend::new();
+    let election = Locks::new(store.clone())
+        .election("k")
+        .with_metric_label("outbox");
+    let mut candidate = election.with_ttl(TTL).with_takeover_delay(TTL).spawn();
+    sleep(MS).await;
+    assert!(store.evict("k"));
+    sleep(TTL).await;
+    let text = log.text();
+    assert_eq!(
+        text.matches("waits for the takeover delay").count(),
+        2,
+        "{text}"
+    );
+    assert!(
+        text.contains("lost its lock during the takeover delay"),
+        "{text}"
+    );
+    assert!(!text.contains("leads"), "{text}");
+    assert_eq!(gauge(), Some(0.0));
+    candidate.next_term().await.unwrap();
+    assert_eq!(gauge(), Some(1.0));
+}

@@ -3,7 +3,7 @@
 use super::catch_panic;
 use super::cause::Keys;
 use super::report::{Report, Severity};
-use crate::types::error::LockError;
+use crate::types::error::{LockError, LossReason};
 
 /// Reports the events of one election under its names.
 #[derive(Clone, Copy)]
@@ -25,6 +25,17 @@ impl<'a> ElectionLog<'a> {
     /// Creates the gauge, so that an alert has a series even if this process never leads.
     pub(crate) fn candidacy_started(self) {
         self.add_to_gauge(0.0);
+    }
+
+    pub(crate) fn takeover_started(self, term: u64) {
+        let message = "this candidate has the lock, and waits for the takeover delay because a \
+                       previous leader may still be working";
+        self.leadership(message, term);
+    }
+
+    pub(crate) fn takeover_aborted(self, reason: LossReason) {
+        let message = "a candidate has lost its lock during the takeover delay";
+        self.report_loss(message, reason);
     }
 
     pub(crate) fn begin_term(self, term: u64) -> TermLog<'a> {
@@ -64,6 +75,21 @@ impl<'a> ElectionLog<'a> {
         report.send();
     }
 
+    /// No caller receives the loss of an election's lock, because the candidate competes again.
+    fn report_loss(self, message: &str, reason: LossReason) {
+        if matches!(reason, LossReason::Released | LossReason::ShutDown) {
+            return;
+        }
+        let report = Report {
+            severity: Severity::MissedWork,
+            message,
+            election: self.name,
+            reason: Some(reason.to_string()),
+            ..Report::default()
+        };
+        report.send();
+    }
+
     fn leadership(self, change: &'static str, term: u64) {
         catch_panic(|| {
             #[cfg(feature = "tracing")]
@@ -79,6 +105,15 @@ impl<'a> ElectionLog<'a> {
                 metric!(gauge("fencelock_election_leader", "name" => name).increment(terms));
             });
         }
+    }
+}
+
+impl TermLog<'_> {
+    /// Reports the end of the term, and a failure if `reason` is a loss.
+    pub(crate) fn end(self, reason: LossReason) {
+        let election = self.election;
+        drop(self);
+        election.report_loss("a leader has lost its lock", reason);
     }
 }
 

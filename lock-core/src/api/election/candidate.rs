@@ -93,6 +93,8 @@ struct State {
     has_work_loop: bool,
     /// The lock of the latest term. It may be lost.
     guard: Option<LockGuard>,
+    /// The lock during the takeover delay. It is kept here so that `stop` can await its release.
+    pending_guard: Option<LockGuard>,
     /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
     terms: u64,
     listing: Listing,
@@ -307,20 +309,21 @@ impl Campaign {
                 Err(LockError::Closed { .. }) => return,
                 Err(error) => return self.fail(&election, error),
             };
-            let mut guard = Some(guard);
-            self.0.send_modify(|state| {
-                if state.end.is_none() {
-                    state.guard = guard.take();
-                    state.terms = state.terms.saturating_add(1);
-                }
-            });
-            if guard.is_some() {
-                // The candidacy was stopped meanwhile.
+            if !self.keep_pending(guard) {
+                return;
+            }
+            if let Err(reason) = election.take_over(&term).await {
+                drop(self.take_pending());
+                let pause = pin!(election.step_back(reason));
+                election.lock.store().unless_closed(pause).await;
+                continue;
+            }
+            if !self.begin_term() {
                 return;
             }
             let log = election.log().begin_term(term.token().into());
             let reason = term.lost().await;
-            drop(log);
+            log.end(reason);
             // `resign` takes the guard first, and a panic in `Term::run` leaves it.
             let has_panicked =
                 take_guard(&self.0, None).is_some() && reason == LossReason::Released;
@@ -333,6 +336,31 @@ impl Campaign {
             });
             election.lock.store().unless_closed(pause).await;
         }
+    }
+
+    /// Keeps `guard` until its term begins. Returns `false` if the candidacy was stopped.
+    fn keep_pending(&self, guard: LockGuard) -> bool {
+        let mut guard = Some(guard);
+        self.0.send_modify(|state| {
+            state.pending_guard = guard.take_if(|_| state.end.is_none());
+        });
+        guard.is_none()
+    }
+
+    fn take_pending(&self) -> Option<LockGuard> {
+        let mut guard = None;
+        self.0
+            .send_modify(|state| guard = state.pending_guard.take());
+        guard
+    }
+
+    /// Begins the term of the pending guard. Returns `false` if the candidacy was stopped.
+    fn begin_term(&self) -> bool {
+        self.0.send_if_modified(|state| {
+            state.guard = state.pending_guard.take();
+            state.terms = state.terms.saturating_add(1);
+            state.guard.is_some()
+        })
     }
 
     /// Whether a call of [`Candidate::next_term`] is waiting.
@@ -365,7 +393,7 @@ impl Drop for Campaign {
 }
 
 /// Takes the guard out, and records `end` unless the candidacy has ended before. The caller drops
-/// the guard, because that wakes other tasks.
+/// the guard, because that wakes other tasks. Only the end of the candidacy takes a pending guard.
 fn take_guard(
     state: &watch::Sender<State>,
     end: Option<Result<(), LockError>>,
@@ -373,7 +401,8 @@ fn take_guard(
     let mut guard = None;
     state.send_modify(|state| {
         state.end = state.end.take().or(end);
-        guard = state.guard.take();
+        let pending = state.pending_guard.take_if(|_| state.end.is_some());
+        guard = state.guard.take().or(pending);
     });
     guard
 }

@@ -7,12 +7,14 @@
 //! | `run`, `candidate` | competing in the caller's task, and in a background task |
 //! | `leader`, `listing` | finding the leader, and the list of candidates |
 //! | this file | an election's options, and winning one term |
+//! | `takeover` | the delay between a grant and its term |
 //! | `term` | one term of a leader |
 
 pub(crate) mod candidate;
 pub(crate) mod leader;
 mod listing;
 mod run;
+mod takeover;
 pub(crate) mod term;
 
 use std::sync::Arc;
@@ -22,6 +24,7 @@ use self::term::Term;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::policy::{GuardPolicy, LocalHandoff, MIN_DELAY, RenewalPolicy, RetryPolicy};
+use crate::runtime::boxed::boxed;
 use crate::runtime::timer;
 use crate::telemetry::elections::ElectionLog;
 use crate::types::error::{LockError, LossReason};
@@ -53,6 +56,7 @@ pub struct Election {
     is_listed: bool,
     name: Option<Arc<str>>,
     metric_label: Option<&'static str>,
+    takeover_delay: Option<Duration>,
 }
 
 impl Election {
@@ -70,6 +74,7 @@ impl Election {
             is_listed: false,
             name: None,
             metric_label: None,
+            takeover_delay: None,
         }
     }
 
@@ -88,6 +93,49 @@ impl Election {
     #[must_use]
     pub fn with_renewal(mut self, renewal: RenewalPolicy) -> Self {
         self.lock = self.lock.with_renewal(renewal);
+        self
+    }
+
+    /// Holds the lock for `delay` before each term begins, so that two leaders do not overlap even
+    /// if the store loses the lock in a restart, a flush, an eviction or a failover. Default: none.
+    ///
+    /// All candidates need a delay of at least the longest ttl among them. Every takeover waits,
+    /// including the first start: with a ttl and a delay of 30 s, nobody leads for 30 s after a
+    /// deployment, and for up to 60 s after a crash.
+    ///
+    /// During the delay:
+    ///
+    /// - This candidate has no [`Term`], `is_leader` is false, and its gauge is 0.
+    /// - The lock is busy, so [`leader`](Self::leader), [`watch`](Self::watch) and `status` already
+    ///   name this candidate.
+    /// - If the lock is lost, the candidate competes again. Each grant starts a new delay.
+    /// - Ending the candidacy releases the lock immediately.
+    ///
+    /// The delay counts as [progress](RenewalPolicy::while_progressing), and towards
+    /// [`hold_at_most`](RenewalPolicy::hold_at_most). The candidacy fails with
+    /// [`LockError::Invalid`] if the delay plus the timeout of an attempt reaches that limit, if
+    /// the delay is shorter than the ttl, or if the lock is not renewed.
+    ///
+    /// # Not guaranteed
+    ///
+    /// Two leaders can still overlap in these cases:
+    ///
+    /// - A former primary still confirms renewals. On Redis 7 and later, `min-replicas-to-write`
+    ///   limits that time, which you must add to the delay. `with_replicas` does not help, because
+    ///   renewals do not wait for replicas.
+    /// - The previous holder's ttl or `extend` exceeds the delay, or a later holder has no delay.
+    /// - A second fault restores the previous holder's entry during the delay.
+    /// - A process is paused past its deadline, and then writes. Send the [token](Term::token).
+    ///
+    /// ```
+    /// # async fn doc(locks: lock_core::Locks) {
+    /// let ttl = std::time::Duration::from_secs(30);
+    /// let candidate = locks.election("scheduler").with_ttl(ttl).with_takeover_delay(ttl).spawn();
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn with_takeover_delay(mut self, delay: Duration) -> Self {
+        self.takeover_delay = Some(delay);
         self
     }
 
@@ -139,12 +187,25 @@ impl Election {
         }
     }
 
-    /// Waits until this candidate is the leader.
+    /// Waits until this candidate has the lock. Its term begins after [`Self::take_over`].
     async fn win(&self) -> Result<(LockGuard, Term), LockError> {
         self.check()?;
+        if let Some(delay) = self.takeover_delay {
+            takeover::check(delay, self.lock.options())?;
+        }
         let guard = self.lock.acquire().await?;
         let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
         Ok((guard, term))
+    }
+
+    /// Waits for the takeover delay, if there is one. Fails if the lock is lost meanwhile.
+    async fn take_over(&self, term: &Term) -> Result<(), LossReason> {
+        let Some(delay) = self.takeover_delay else {
+            return Ok(());
+        };
+        self.log().takeover_started(term.token().into());
+        let waited = boxed(takeover::wait(delay, self.lock.options(), term)).await;
+        waited.inspect_err(|reason| self.log().takeover_aborted(*reason))
     }
 
     /// Gives the other candidates a head start after a term that this candidate ended, or in which

@@ -33,6 +33,7 @@ impl Election {
     /// # Errors
     ///
     /// - [`LockError::Unsupported`] if the store has no fencing tokens.
+    /// - [`LockError::Invalid`] for an invalid [takeover delay](Self::with_takeover_delay).
     /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
     /// - Other errors that a retry cannot fix: see
     ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
@@ -61,6 +62,11 @@ impl Election {
         let listing = Listing::start(self);
         loop {
             let (guard, term) = self.win().await?;
+            if let Err(reason) = self.take_over(&term).await {
+                drop(guard);
+                self.step_back(reason).await;
+                continue;
+            }
             let lead = lead.clone();
             let log = self.log().begin_term(term.token().into());
             let ended = guard.run_until_lost(pin!(lead(term))).await;
@@ -74,7 +80,8 @@ impl Election {
                 }
                 _ => {
                     let reason = guard.lost().await;
-                    drop((guard, log));
+                    drop(guard);
+                    log.end(reason);
                     self.step_back(reason).await;
                 }
             }

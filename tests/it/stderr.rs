@@ -1,0 +1,146 @@
+//! Standard error of a program without a tracing subscriber: lost terms, and a reader that hangs.
+
+use std::future::pending;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use fencelock::{BackendError, Locks, MemoryBackend};
+use lock_core::backend::kit::warn;
+use lock_testkit::eventually_blocking;
+use tokio::time::{sleep, timeout};
+
+const IS_CHILD: &str = "FENCELOCK_TEST_CHILD";
+const MINUTE: Duration = Duration::from_secs(60);
+
+/// The command that runs the calling test in a child process. Returns `None` in that child.
+fn child() -> Option<Command> {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command.args([
+        "--exact",
+        "--nocapture",
+        std::thread::current().name().unwrap(),
+    ]);
+    command.env(IS_CHILD, "1").stdout(Stdio::null());
+    std::env::var_os(IS_CHILD).is_none().then_some(command)
+}
+
+fn lines_of(mut child: Command) -> Vec<String> {
+    let output = child.output().unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{text}");
+    let lines = text
+        .lines()
+        .filter_map(|line| line.strip_prefix("fencelock: "));
+    lines.map(str::to_owned).collect()
+}
+
+/// The reading and the writing end of a stream whose buffer is full of empty lines.
+fn full_stream() -> (UnixStream, OwnedFd) {
+    let (reader, mut writer) = UnixStream::pair().unwrap();
+    writer.set_nonblocking(true).unwrap();
+    while writer.write(b"\n").is_ok() {}
+    writer.set_nonblocking(false).unwrap();
+    (reader, writer.into())
+}
+
+async fn fail_a_candidate() {
+    let store = MemoryBackend::new();
+    store.fail_until_healed(BackendError::permanent("denied"));
+    let mut candidate = Locks::new(store).election("k").spawn();
+    assert!(candidate.next_term().await.is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_term_is_printed_without_its_key() {
+    if let Some(child) = child() {
+        let expected = [
+            "warning: a leader has lost its lock: the store has no entry for it any more",
+            "warning: a leader has lost its lock (election \"outbox\"): its deadline passed before \
+             the store confirmed a renewal",
+        ];
+        return assert_eq!(lines_of(child), expected);
+    }
+    let store = MemoryBackend::new();
+    let election = Locks::new(store.clone()).election("secret");
+    let mut candidate = election.spawn();
+    candidate.next_term().await.unwrap();
+    store.evict("secret");
+    candidate.next_term().await.unwrap();
+    candidate.stop().await.unwrap();
+
+    let election = election.with_name("outbox");
+    let cut_off = election.run(async |_| {
+        store.partition();
+        pending::<()>().await;
+    });
+    timeout(Duration::from_secs(35), cut_off).await.unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_term_that_ends_on_purpose_prints_nothing() {
+    if let Some(child) = child() {
+        return assert_eq!(lines_of(child), [""; 0]);
+    }
+    let locks = Locks::new(MemoryBackend::new());
+    locks.election("k").run(async |_| ()).await.unwrap();
+    let mut candidate = locks.election("k").spawn();
+    candidate.next_term().await.unwrap();
+    candidate.resign().await;
+    candidate.next_term().await.unwrap();
+    locks.shutdown().await;
+    sleep(MINUTE).await;
+}
+
+#[tokio::test]
+async fn a_full_standard_error_does_not_block_the_runtime() {
+    if let Some(mut child) = child() {
+        let (_reader, writer) = full_stream();
+        let mut child = child.stderr(writer).spawn().unwrap();
+        eventually_blocking("the child exits", || child.try_wait().unwrap().is_some());
+        return assert!(child.wait().unwrap().success());
+    }
+    fail_a_candidate().await;
+    // A timeout for each of these lines would add up to many minutes.
+    (0..5000).for_each(|number| warn(&number.to_string()));
+}
+
+#[test]
+fn queued_lines_appear_in_order_when_standard_error_has_room_again() {
+    let Some(mut child) = child() else {
+        warn("first");
+        warn("second");
+        println!("queued");
+        return std::io::stdin().lines().for_each(drop);
+    };
+    let (reader, writer) = full_stream();
+    reader.set_read_timeout(Some(MINUTE)).unwrap();
+    let stdout = tempfile::NamedTempFile::new().unwrap();
+    child.stdin(Stdio::piped()).stdout(stdout.reopen().unwrap());
+    let mut child = child.stderr(writer).spawn().unwrap();
+    eventually_blocking("the lines are queued", || {
+        std::fs::read_to_string(&stdout)
+            .unwrap()
+            .contains("queued\n")
+    });
+    let lines = BufReader::new(reader).lines().map(Result::unwrap);
+    let lines: Vec<_> = lines.filter(|line| !line.is_empty()).take(2).collect();
+    assert_eq!(
+        lines,
+        ["fencelock: warning: first", "fencelock: warning: second"]
+    );
+    assert!(child.wait().unwrap().success());
+}
+
+#[tokio::test]
+async fn the_last_line_before_an_exit_appears() {
+    if let Some(child) = child() {
+        let expected = ["error: a candidate gives up: denied", "warning: last"];
+        return assert_eq!(lines_of(child), expected);
+    }
+    fail_a_candidate().await;
+    warn("last");
+    std::process::exit(0);
+}
