@@ -60,12 +60,14 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
 }
 
 fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {
+    let make_durable =
+        "set it to 1; to protect only a leader, use `with_takeover_delay` or --takeover-delay";
     let (topic, cause, advice) = match setting {
         "innodb_flush_log_at_trx_commit=0" | "innodb_flush_log_at_trx_commit=2" => {
-            ("durability", "a crash", "set it to 1")
+            ("durability", "a crash", make_durable)
         }
         // Recovery rolls back the commits that the binary log lacks.
-        "sync_binlog=0" if has_binary_log => ("durability", "a crash", "set it to 1"),
+        "sync_binlog=0" if has_binary_log => ("durability", "a crash", make_durable),
         "wsrep_on=ON" | "group_replication_single_primary_mode=OFF" => (
             "hosts",
             "connecting clients to different primaries",

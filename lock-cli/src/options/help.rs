@@ -248,7 +248,7 @@ Exit codes:
    71  the operating system reported an error
    75  another client holds the lock (--busy-code changes this code), the period is done
        (--done-code), or an outer fencelock holds the lock and waiting would deadlock
-   79  the lock was lost while the command ran, and the command was terminated
+   79  the lock was lost, and the command was terminated or did not start
    80  the job has reached the limit of --max-starts, and its period is not done
   126  the command cannot be executed
   127  the command was not found";

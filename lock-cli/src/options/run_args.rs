@@ -171,6 +171,18 @@ pub(crate) struct Hold {
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
 
+    /// Hold the lock for this long before the command starts, at least --ttl
+    ///
+    /// The previous holder's command has ended by then, even if the store has lost its lock in a
+    /// restart, a flush or a failover. All holders need a delay of at least the longest ttl. If a
+    /// former primary can still confirm renewals, add that time.
+    ///
+    /// Every start waits. Meanwhile the lock is busy, and `status` and `watch` name this holder.
+    /// If the lock is lost, `run` exits with 79, and `lead` competes again. The delay counts
+    /// towards --hold-at-most. Scheduled jobs cannot use it.
+    #[arg(long, value_name = "TIME", value_parser = times::duration, hide_short_help = true)]
+    pub(crate) takeover_delay: Option<Duration>,
+
     /// A fixed timeout for each attempt, renewal and release, for a high-latency store
     ///
     /// At most (ttl - grace) / 4. Default: a fifth of the ttl, at most 2s. With the default,

@@ -92,6 +92,14 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
     }
 }
 
+/// Logs a change of state. A leader does so even without `--verbose`.
+pub(crate) fn log_state(run: &Run, text: &str) {
+    match run.leads {
+        true => log::say(&text),
+        false => log::step(&text),
+    }
+}
+
 pub(crate) async fn acquire(
     store: &Store,
     run: &Run,
@@ -103,11 +111,7 @@ pub(crate) async fn acquire(
     let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer_lock(store, run)).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
-    // A leader logs each change of its state, even without `--verbose`.
-    let tell = |text: String| match run.leads {
-        true => log::say(&text),
-        false => log::step(&text),
-    };
+    let tell = |text: String| log_state(run, &text);
     let mut result = None;
     let mut notice = None;
     let is_watched = io::stderr().is_terminal();
@@ -132,17 +136,6 @@ pub(crate) async fn acquire(
     match (result, outer, period) {
         (Ok(Some(held)), ..) => {
             log::stop_waiting();
-            for guard in held.guards() {
-                let state = if run.leads { "leading with" } else { "holding" };
-                let token = guard
-                    .fencing_token()
-                    .map(|it| format!(", fencing token {it}"));
-                tell(format!(
-                    "{state} the lock {}{}",
-                    guard.key(),
-                    token.unwrap_or_default()
-                ));
-            }
             Ok(held)
         }
         (Ok(None), _, period) => {
@@ -286,6 +279,16 @@ impl Held {
         match self {
             Self::Locks(locks) => locks.guards(),
             Self::Job(job) => slice::from_ref(job),
+        }
+    }
+
+    /// Logs the locks under which the command is about to start.
+    pub(crate) fn announce(&self, run: &Run) {
+        let state = if run.leads { "leading with" } else { "holding" };
+        for guard in self.guards() {
+            let token = guard.fencing_token();
+            let token = token.map_or_else(String::new, |token| format!(", fencing token {token}"));
+            log_state(run, &format!("{state} the lock {}{token}", guard.key()));
         }
     }
 

@@ -4,6 +4,7 @@
 mod environment;
 mod held;
 mod nesting;
+mod takeover;
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -51,6 +52,7 @@ pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
 
 async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure> {
     check_times(run)?;
+    takeover::check(run)?;
     check_names(run)?;
     environment::check_size(run)?;
     // Determine the period first, because connecting may last into the next period.
@@ -82,7 +84,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
             // The attempt may have taken the lock. The shutdown below releases it.
             Err(signal) => Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
             Ok(Err(failure)) => Err(failure),
-            Ok(Ok(guard)) => hold(run, &store, guard, signals).await,
+            Ok(Ok(guard)) => take_over(run, &store, guard, signals).await,
         };
         let is_lost = matches!(result, Ok(Ended::Lost));
         if !is_lost || !run.leads || signals.must_end {
@@ -180,14 +182,41 @@ enum Ended {
     Lost,
 }
 
-/// Runs the command under the lock.
-async fn hold(
+/// Waits for the takeover delay, if there is one, and then runs the command.
+async fn take_over(
     run: &Run,
     store: &Store,
     guard: Held,
     signals: &mut Signals,
 ) -> Result<Ended, Failure> {
-    let (start, grace) = (Moment::now(), run.hold.grace());
+    let start = Moment::now();
+    if let Some(delay) = run.hold.takeover_delay {
+        let wait = takeover::wait(run, &guard, delay);
+        match signals.unless_ended(wait).await {
+            Err(signal) => return Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
+            Ok(false) => {
+                log::say(&format_args!(
+                    "lost the lock during the takeover delay: {}; the command has not started",
+                    loss_reason(run, &guard, &start)
+                ));
+                return Ok(Ended::Lost);
+            }
+            Ok(true) => {}
+        }
+    }
+    guard.announce(run);
+    hold(run, store, guard, start, signals).await
+}
+
+/// Runs the command under the lock, which this process has held since `start`.
+async fn hold(
+    run: &Run,
+    store: &Store,
+    guard: Held,
+    start: Moment,
+    signals: &mut Signals,
+) -> Result<Ended, Failure> {
+    let grace = run.hold.grace();
     let is_scheduled = run.once_per.is_some() || run.interval().is_some();
     let plan = Plan {
         command: &run.hold.command,

@@ -83,7 +83,8 @@ impl<C: Client> Backend<C> {
             warning(
                 "durability",
                 forgets,
-                "set appendonly yes and appendfsync always",
+                "set appendonly yes and appendfsync always; to protect only a leader, use \
+                 `with_takeover_delay` or --takeover-delay",
             ),
             warning(
                 "limits",
