@@ -206,3 +206,51 @@ async fn an_outage_during_a_run_fires_the_warnings() {
     shop.run("one", &store, outage).await;
     shop.assert_fired(&["JobFailed", "LockLost", "StoreSlow"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn two_leaders_on_different_stores_fire() {
+    let Some(mut shop) = Shop::new().await else {
+        return;
+    };
+    for instance in ["one", "other"] {
+        // Prometheus gets the series of both for the same three minutes.
+        shop.start = Moment::now();
+        shop.run(instance, &MemoryBackend::new(), sleep(3 * MINUTE))
+            .await;
+    }
+    shop.assert_fired(&["MultipleLeaders"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_ordinary_change_of_the_leader_is_no_alert() {
+    let Some(mut shop) = Shop::new().await else {
+        return;
+    };
+    let store = MemoryBackend::new();
+    let later_start = async {
+        sleep(2 * INTERVAL).await;
+        Moment::now()
+    };
+    let old = shop.run("old", &store, sleep(2 * MINUTE + SECOND));
+    // Replicas are scraped at different times, so Prometheus briefly sees both as leaders.
+    ((), shop.start) = tokio::join!(old, later_start);
+    shop.run("new", &store, sleep(3 * MINUTE)).await;
+    shop.assert_fired(&[]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_crashed_run_fires_on_the_next_replica() {
+    let Some(mut shop) = Shop::new().await else {
+        return;
+    };
+    let store = MemoryBackend::new();
+    let crash = async {
+        // The report of the new day takes 100 ms.
+        sleep(10 * MINUTE + SECOND / 20).await;
+        store.fail_until_healed(BackendError::transient("the process is gone"));
+    };
+    shop.run("old", &store, crash).await;
+    shop.assert_fired(&[]);
+    shop.run("new", &store.client(), sleep(5 * MINUTE)).await;
+    shop.assert_fired(&["JobFailed"]);
+}
