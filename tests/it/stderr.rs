@@ -7,7 +7,7 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use fencelock::{BackendError, Locks, MemoryBackend};
+use fencelock::{BackendError, Locks, MemoryBackend, RenewalPolicy};
 use lock_core::backend::kit::warn;
 use lock_testkit::eventually_blocking;
 use tokio::time::{sleep, timeout};
@@ -86,6 +86,13 @@ async fn a_term_that_ends_on_purpose_prints_nothing() {
     }
     let locks = Locks::new(MemoryBackend::new());
     locks.election("k").run(async |_| ()).await.unwrap();
+    let limited = RenewalPolicy::default().hold_at_most(MINUTE);
+    for renewal in [limited, RenewalPolicy::never()] {
+        let mut candidate = locks.election("k").with_renewal(renewal).spawn();
+        candidate.next_term().await.unwrap();
+        candidate.next_term().await.unwrap();
+        candidate.stop().await.unwrap();
+    }
     let mut candidate = locks.election("k").spawn();
     candidate.next_term().await.unwrap();
     candidate.resign().await;
@@ -141,6 +148,16 @@ async fn the_last_line_before_an_exit_appears() {
         return assert_eq!(lines_of(child), expected);
     }
     fail_a_candidate().await;
+    warn("last");
+    std::process::exit(0);
+}
+
+#[test]
+fn a_line_appears_while_its_caller_has_locked_standard_error() {
+    if let Some(child) = child() {
+        return assert_eq!(lines_of(child), ["warning: last"]);
+    }
+    let _locked = std::io::stderr().lock();
     warn("last");
     std::process::exit(0);
 }

@@ -13,6 +13,7 @@ pub(crate) struct ElectionLog<'a> {
     pub(crate) keys: Keys<'a>,
     #[cfg_attr(not(feature = "metrics"), expect(dead_code))]
     pub(crate) metric_label: Option<&'static str>,
+    pub(crate) is_renewed: bool,
 }
 
 /// Reports the end of a term when it is dropped.
@@ -77,7 +78,11 @@ impl<'a> ElectionLog<'a> {
 
     /// No caller receives the loss of an election's lock, because the candidate competes again.
     fn report_loss(self, message: &str, reason: LossReason) {
-        if matches!(reason, LossReason::Released | LossReason::ShutDown) {
+        use LossReason::{HeldTooLong, Released, ShutDown, Unconfirmed};
+        // A healthy leader also reaches its hold limit, or the end of a ttl that is not renewed.
+        let is_intended = matches!(reason, Released | ShutDown | HeldTooLong)
+            || (reason == Unconfirmed && !self.is_renewed);
+        if is_intended {
             return;
         }
         let report = Report {

@@ -7,6 +7,8 @@ use std::collections::VecDeque;
 use std::io::{self, Write as _};
 use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
+#[cfg(unix)]
+use std::{fs::File, os::fd::AsFd as _};
 use std::{process, thread};
 
 use crate::runtime::mutex::lock;
@@ -73,7 +75,14 @@ fn drain() {
     }
 }
 
-/// `eprint!` would panic if standard error is closed.
 fn write(line: &str) {
+    // Bypass the lock of `io::stderr`. The waiting caller may hold it, and in a forked child it may
+    // belong to a thread that does not exist.
+    #[cfg(unix)]
+    if let Ok(descriptor) = io::stderr().as_fd().try_clone_to_owned() {
+        let _ = File::from(descriptor).write_all(line.as_bytes());
+        return;
+    }
+    // `eprint!` would panic if standard error is closed.
     let _ = io::stderr().write_all(line.as_bytes());
 }

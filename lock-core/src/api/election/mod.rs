@@ -184,6 +184,7 @@ impl Election {
             name: self.name.as_deref().or(key).or(self.metric_label),
             keys: self.lock.keys_in_logs(),
             metric_label: self.metric_label,
+            is_renewed: self.lock.options().renewal().renewals() != 0,
         }
     }
 
