@@ -1,11 +1,13 @@
 //! The certificate files of a URL, and the errors of a server that requires a client certificate.
 
+use std::sync::Arc;
+
 use lock_core::backend::kit::{boxed, warn};
 use lock_tls::{Connector, OptionalFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::connect::endpoint::{Address, Endpoint};
+use crate::connect::endpoint::{Address, Endpoint, TlsFiles};
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
@@ -19,6 +21,8 @@ const REJECTIONS: [&str; 7] = [
     "UnknownCA",
     "UnsupportedCertificate",
 ];
+
+const REJECTED: &str = "the server rejected the client certificate";
 
 impl<S> Endpoint<S> {
     /// Reads the certificate files in the URL. Each connection reads them again, because
@@ -36,9 +40,45 @@ impl<S> Endpoint<S> {
     }
 }
 
+/// Connects to `server` with `open`. If the server rejects the URL's client certificate, tries
+/// again without it, because a server also checks a certificate that it does not require.
+pub(super) async fn open_with_files<C: Client, T, F>(
+    mut server: Endpoint<C::Settings>,
+    open: impl Fn(Endpoint<C::Settings>) -> F,
+) -> Result<T, Failure>
+where
+    F: Future<Output = Result<T, Failure>>,
+{
+    let failure = match explained::<C, _>(server.clone(), Box::pin(open(server.clone()))).await {
+        Err(failure) if failure.text().starts_with(REJECTED) => failure,
+        opened => return opened,
+    };
+    let cacert = match &server.tls_files {
+        Some(paths) if !C::has_certificates(&server.library) => paths.cacert.clone(),
+        _ => return Err(failure),
+    };
+    server.tls_files = Some(Arc::new(TlsFiles {
+        cacert,
+        ..TlsFiles::default()
+    }));
+    match Box::pin(open(server)).await {
+        Err(second) if !second.is_answer() && !second.is_about_credentials() => Err(failure),
+        answered => {
+            warn_ignored(failure.text());
+            answered
+        }
+    }
+}
+
+fn warn_ignored(problem: &str) {
+    warn(&format!(
+        "a TLS parameter of the Redis URL is ignored: {problem}"
+    ));
+}
+
 /// Runs `opening`, which connects to the resolved address of `server`. Warns of unusable files, and
 /// adds to a failure what is wrong with the certificates.
-pub(super) async fn explained<C: Client, T>(
+async fn explained<C: Client, T>(
     server: Endpoint<C::Settings>,
     opening: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
@@ -48,9 +88,7 @@ pub(super) async fn explained<C: Client, T>(
     }
     let files = server.read_tls_files();
     for problem in &files.problems {
-        warn(&format!(
-            "a TLS parameter of the Redis URL is ignored: {problem}"
-        ));
+        warn_ignored(problem);
     }
     let failure = match opening.await {
         Err(failure) if !failure.is_answer() => failure,
@@ -93,7 +131,7 @@ fn rejection(error: &str, advice: &str) -> Option<Failure> {
         )
     } else {
         let name = REJECTIONS.iter().find(|name| alert.starts_with(**name))?;
-        format!("the server rejected the client certificate: {name}")
+        format!("{REJECTED}: {name}")
     };
     Some(Failure::new(FailureKind::Config, text))
 }
@@ -103,8 +141,12 @@ fn rejection(error: &str, advice: &str) -> Option<Failure> {
 fn may_hide_alert(failure: &Failure) -> bool {
     let text = failure.text().to_ascii_lowercase();
     let symptoms = ["broken pipe", "reset", "closed", "terminated"];
-    failure.kind() == FailureKind::Disconnected
-        && symptoms.iter().any(|symptom| text.contains(symptom))
+    match failure.kind() {
+        FailureKind::Disconnected => symptoms.iter().any(|symptom| text.contains(symptom)),
+        // The pub/sub connection of redis-rs does not say why its login has failed.
+        FailureKind::NotSent => text.contains("rejected the connection"),
+        _ => false,
+    }
 }
 
 /// Repeats the handshake without sending a command, and returns the error that ends the connection.

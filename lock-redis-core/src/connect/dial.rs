@@ -81,7 +81,7 @@ where
     };
     #[cfg(feature = "tls")]
     let open_one = move |server: Endpoint<C::Settings>| {
-        super::certificates::explained::<C, _>(server.clone(), Box::pin(open_one(server)))
+        super::certificates::open_with_files::<C, _, _>(server, open_one)
     };
     let opened = connect_to_any(endpoint, open_one).await;
     if endpoint.credentials.is_some() {

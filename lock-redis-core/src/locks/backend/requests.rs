@@ -102,7 +102,7 @@ impl<C: Client> Backend<C> {
             && request.at_most == 1
             && self.native.is_none()
             && self.replicas.is_none()
- && !self.lender().is_some_and(Lent::delays_login)
+            && !self.lender().is_some_and(Lent::delays_login)
             // The first attempt checks the user's permissions.
             && self.rights_checked.load(Ordering::Relaxed)
     }

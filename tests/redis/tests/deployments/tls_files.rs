@@ -65,6 +65,27 @@ async fn a_missing_or_rejected_client_certificate_is_permanent_and_named() {
     }
 }
 
+#[tokio::test]
+async fn a_rejected_client_certificate_is_left_out_if_the_server_requires_none() {
+    choose_provider();
+    let directory = Directory::new();
+    let cacert = parameter(&directory, "cacert", &AUTHORITY.certificate());
+    let stranger = pair(&directory, &Authority::new().localhost());
+    for tls in ["TLSv1.2", "TLSv1.3"] {
+        let args = ["--tls-auth-clients", "optional", "--tls-protocols", tls];
+        let server = options(AUTHORITY.localhost()).with_args(args).start();
+        server.add_user("user", "pw", "~* &* +@all");
+        let url = server.url_for("user", "pw");
+        for protocol in ["resp2", "resp3"] {
+            let url = format!("{url}?{cacert}&{stranger}&protocol={protocol}");
+            let backend = connected(url).await;
+            let mut wakeup = subscribe(&backend, &key("k")).await;
+            round_trip(&backend).await;
+            soon("a wake-up", wakeup.notified()).await;
+        }
+    }
+}
+
 /// Runs in a child process, because the environment names the system's CAs.
 #[tokio::test]
 async fn the_cas_of_the_system_stay_and_an_unusable_file_is_a_warning() {
