@@ -65,6 +65,11 @@ impl Votes {
         named.is_some_and(|(_, changes)| *changes == self.changes)
     }
 
+    /// Whether one of the first `count` sentinels has ever named a primary.
+    pub(super) fn has_heard_from_first(&self, count: usize) -> bool {
+        self.named.range(..count).next().is_some()
+    }
+
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
         // A first response does not indicate a failover: an outdated sentinel may have started
         // late.

@@ -169,7 +169,16 @@ impl<C: Client> State<C> {
 
     /// Polls the sentinels that the application's client learns whenever it connects.
     async fn poll_learned(&self) {
-        let mut indexes = self.question.sentinels.len()..;
+        let configured = &self.question.sentinels;
+        if let Some(first) = configured.first() {
+            // The response of a configured sentinel is needed to recognise a stranger.
+            let mut votes = self.votes.subscribe();
+            let heard = votes.wait_for(|votes| {
+                votes.have_all_failed() || votes.has_heard_from_first(configured.len())
+            });
+            drop(tokio::time::timeout(first.probe_timeout, heard).await);
+        }
+        let mut indexes = configured.len()..;
         let mut polled = BTreeSet::new();
         let mut loops = FuturesUnordered::new();
         loop {
@@ -191,15 +200,16 @@ impl<C: Client> State<C> {
         }
     }
 
-    /// Whether a learned address now has another sentinel, which names another primary. It may
-    /// belong to another deployment that reuses the address.
+    /// Whether a learned address has an unknown sentinel, which names another primary. It may
+    /// belong to another deployment that reuses the address. If no configured sentinel has ever
+    /// responded, the first sentinel at each address is trusted.
     fn is_stranger(&self, index: usize, id: Option<&String>, primary: &Address) -> bool {
-        let is_replaced = self
-            .votes
-            .borrow()
-            .id(index)
-            .is_some_and(|known| Some(known) != id);
-        is_replaced && !self.leaders.borrow().contains(primary)
+        let votes = self.votes.borrow();
+        let is_unknown = match votes.id(index) {
+            Some(known) => Some(known) != id,
+            None => votes.has_heard_from_first(self.question.sentinels.len()),
+        };
+        is_unknown && !self.leaders.borrow().contains(primary)
     }
 
     /// Returns only for a learned sentinel that fails, has no vote, and is no longer known to the

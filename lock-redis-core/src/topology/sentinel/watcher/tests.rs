@@ -322,3 +322,18 @@ async fn a_dead_sentinel_that_the_client_has_forgotten_is_removed_after_a_failov
     sleep(10 * SECOND).await;
     assert!(!is_known());
 }
+
+#[tokio::test(start_paused = true)]
+async fn learned_sentinels_that_never_agreed_count_only_if_no_configured_one_has_responded() {
+    for (first, leader) in [(1, 1), (DOWN, 2), (SILENT, 2)] {
+        let stage = Stage::with_learned(&[1, 2], [first, 2, 2]);
+        // The learned sentinels are faster.
+        stage.sentinels[0].0.lock().unwrap().1 = SECOND / 100;
+        sleep(4 * SECOND).await;
+        let (leaders, switch) = stage.leaders().await.unwrap();
+        assert_eq!(leaders, [server(leader)], "{first}");
+        stage.set([DOWN, 2, 2], Duration::ZERO);
+        sleep(10 * SECOND).await;
+        assert!(!switch.has_happened(), "{first}");
+    }
+}
