@@ -54,7 +54,7 @@ pub(crate) const URLS: &str = "\
 URLs, for --url and LOCK_URL:
   A Redis or Valkey server:
     redis://[user:password@]host[:port][/db]
-    rediss://..                                   with TLS
+    rediss://..[?cacert=FILE&cert=FILE&key=FILE]  with TLS
     redis+unix:///path[?db=..&user=..&pass=..]    over a Unix socket
 
   A cluster (list some of its nodes), or the primary that Sentinel knows as NAME:
