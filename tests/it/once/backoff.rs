@@ -34,6 +34,24 @@ async fn the_starts_are_spread_within_the_window_for_any_number_of_replicas() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_pause_still_doubles_after_runs_that_outlast_the_shared_backoff() {
+    into_next(Per::Minute, Duration::ZERO).await;
+    let locks = Locks::new(crate::store());
+    let began = tokio::time::Instant::now();
+    let limited = job(&locks, Per::Minute).with_max_starts(5);
+    limited.spawn(async move |_| {
+        if began.elapsed() < 30 * SECOND {
+            sleep(6 * SECOND).await;
+            return Err("timed out");
+        }
+        Ok(())
+    });
+    sleep(50 * SECOND).await;
+    let history = locks.lock("job").job_history().await.unwrap();
+    assert!(history.last_success.is_some(), "{history:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_clock_that_is_ahead_delays_a_start_by_one_backoff() {
     into_next(Per::Day, SECOND).await;
     let store = crate::store();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::backoff::StartBackoff;
-use super::watch::Watch;
+use super::watch::{LONGEST_INTERVAL, Watch};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::calendar::start_window::StartWindow;
 use crate::jobs::notes::starts::CountedStarts;
@@ -74,16 +74,18 @@ impl Progress {
         let retries = self.failures;
         self.failures = retries.saturating_add(1);
         self.watch_for_success(job);
+        let pause = self
+            .first_pause()
+            .saturating_mul(2_u32.saturating_pow(retries))
+            .min(divide(self.period.length(), 10));
         self.pause(if retries >= job.max_retries {
             Duration::MAX
         } else if job.max_starts.is_some() {
-            // The shared backoff can pass during a long run. Other replicas must still go first.
-            self.first_pause().min(divide(window_left, 2))
+            // The shared backoff can pass during a long run. This pause counts from its end, and is
+            // short enough to notice a reset.
+            pause.min(divide(window_left, 2)).min(LONGEST_INTERVAL)
         } else {
-            let pause = self
-                .first_pause()
-                .saturating_mul(2_u32.saturating_pow(retries));
-            pause.min(divide(self.period.length(), 10))
+            pause
         });
     }
 

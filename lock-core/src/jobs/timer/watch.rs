@@ -12,7 +12,7 @@ use crate::runtime::duration::divide;
 
 const SHORTEST_INTERVAL: Duration = Duration::from_secs(1);
 /// A job notices a reset within five minutes, even on a slow store.
-const LONGEST_INTERVAL: Duration = Duration::from_secs(240);
+pub(super) const LONGEST_INTERVAL: Duration = Duration::from_secs(240);
 
 pub(super) struct Watch {
     /// The starts because of which the job waits. `None` if a reset would not let it run.
