@@ -35,6 +35,9 @@ async fn a_killed_run_is_reported_once() {
             let _metrics = metrics::set_default_local_recorder(&recorder);
             let store = MemoryBackend::new().with_latency(2 * MS);
             let job = |client| option(hourly(&Locks::new(client)));
+            let earlier = job(store.client()).acquire().await.unwrap().unwrap();
+            earlier.done().await.unwrap();
+            sleep(120 * TTL).await;
             let _guard = job(store.clone()).acquire().await.unwrap();
             if has_recorded_its_start {
                 sleep(TTL).await;
@@ -79,6 +82,23 @@ async fn a_run_that_ends_in_any_other_way_is_not_reported_even_if_its_record_is_
         .await;
         assert!(!text.contains("no result"), "{end}: {text}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_whose_history_was_deleted_is_not_reported() {
+    let text = log_of(async || {
+        let locks = Locks::new(MemoryBackend::new().with_latency(2 * MS));
+        let job = hourly(&locks).any_result().spawn(async |_| {
+            sleep(100 * MS).await;
+            anyhow::Ok(())
+        });
+        sleep(TTL).await;
+        assert!(locks.lock("secret").forget_job_history().await.unwrap());
+        sleep(121 * TTL).await;
+        job.stop();
+    })
+    .await;
+    assert!(!text.contains("no result"), "{text}");
 }
 
 #[tokio::test(start_paused = true)]

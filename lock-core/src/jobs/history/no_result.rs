@@ -37,7 +37,11 @@ impl Writer {
         records: &Records,
         next: &Record,
     ) -> Result<Option<Record>, LockError> {
-        if !self.report.any_result || next.event.outcome == JobOutcome::Skipped {
+        let results = || records.success.iter().chain(&records.failure);
+        // Without any result, the history may have been deleted.
+        let has_gap = results().next().is_some()
+            && results().all(|it| Some(&it.event.period) != self.previous_period.as_ref());
+        if !self.report.any_result || next.event.outcome == JobOutcome::Skipped || !has_gap {
             return Ok(None);
         }
         let notes = try_join_all(USED_UP.iter().map(|key| self.read(key))).await?;
@@ -46,8 +50,7 @@ impl Writer {
             .filter(|run| run.state == JobState::Started && run.period != next.event.period)
             .filter_map(|run| event_of(&run))
             .max_by_key(|event| event.time);
-        let mut results = records.success.iter().chain(&records.failure);
-        let unrecorded = last.filter(|last| results.all(|result| is_later(last, &result.event)));
+        let unrecorded = last.filter(|last| results().all(|it| is_later(last, &it.event)));
         Ok(unrecorded.map(Record::new))
     }
 

@@ -114,6 +114,7 @@ pub(crate) fn record_skip(lock: &DistributedLock, period: &Period, report: Repor
 pub(super) struct Writer {
     pub(super) job: DistributedLock,
     pub(super) report: ReportOptions,
+    pub(super) previous_period: Option<String>,
     retention: Duration,
 }
 
@@ -168,15 +169,14 @@ impl Writer {
             duration: None,
             label: job.options().label().map(str::to_owned),
         };
-        let (job, retention) = (job.clone(), period.retention());
-        (
-            Self {
-                job,
-                report,
-                retention,
-            },
-            Record::new(event),
-        )
+        let previous = period.bounds.previous().ok();
+        let writer = Self {
+            job: job.clone(),
+            report,
+            previous_period: previous.map(|it| period.clone().with_bounds(it).to_string()),
+            retention: period.retention(),
+        };
+        (writer, Record::new(event))
     }
 
     fn job(self, record: Record) -> Writing {
