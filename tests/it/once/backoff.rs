@@ -37,7 +37,7 @@ async fn the_starts_are_spread_within_the_window_for_any_number_of_replicas() {
 async fn the_pause_still_doubles_after_runs_that_outlast_the_shared_backoff() {
     into_next(Per::Minute, Duration::ZERO).await;
     let locks = Locks::new(crate::store());
-    let began = tokio::time::Instant::now();
+    let began = fencelock::Moment::now();
     let limited = job(&locks, Per::Minute).with_max_starts(5);
     limited.spawn(async move |_| {
         if began.elapsed() < 30 * SECOND {
