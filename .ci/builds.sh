@@ -148,10 +148,12 @@ lexopt = "*"
 lock-core = "*"
 lock-record = "*"
 lock-testkit = "*"
+metrics-exporter-prometheus = { version = "0.18", default-features = false }
 rustix = { version = "*", features = ["fs", "time"] }
 serde_json = "*"
+sha1_smol = "*"
 sqlx = { version = "0.9", default-features = false }
-tokio = { version = "*", features = ["macros", "net", "process", "rt-multi-thread", "signal", "time"] }
+tokio = { version = "*", features = ["io-util", "macros", "net", "process", "rt-multi-thread", "signal", "time"] }
 TOML
 }
 
