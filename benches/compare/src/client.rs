@@ -47,6 +47,9 @@ pub(crate) trait Client: Clone + Send + Sync + 'static {
     /// The commands that the client sends itself. The commands that its scripts call do not count.
     const SENDS: &[&str] = &[];
 
+    /// How many holders [`take`](Self::take) admits at a time.
+    const PERMITS: u32 = 1;
+
     fn name() -> String;
 
     /// Creates a client with its own connection to the server.

@@ -98,6 +98,14 @@ pub(crate) fn on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::DistributedLock>();
 }
 
+/// For a guard that is dropped on PostgreSQL. distributed-lock must await its release.
+pub(crate) fn dropped_on_postgres(workload: &mut impl Workload) {
+    workload.add::<postgres::Raw>();
+    workload.add::<Dropped<ours::OnPostgres>>();
+    workload.add::<ours::OnPostgres>();
+    workload.add::<postgres::DistributedLock>();
+}
+
 /// For 64 tasks on PostgreSQL, which exceed the default pool of distributed-lock.
 pub(crate) fn concurrent_on_postgres(workload: &mut impl Workload) {
     on_postgres(workload);

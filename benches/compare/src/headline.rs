@@ -10,7 +10,7 @@ use crate::plot;
 use crate::rotation::Outcome;
 use crate::verdict::Verdict;
 use crate::workloads::build::{ALL_CPU, OWN_CPU, SIZE};
-use crate::workloads::contended::{CHANGES, HELD, LONGEST_WAIT, SLOW_WAIT};
+use crate::workloads::contended::{CHANGES, HELD, LONGEST_WAIT, SLOW_WAIT, TURN_CPU};
 use crate::workloads::pairs::{PAIRS, TIME};
 
 /// One figure in several workloads: a plot, and some rows of the table.
@@ -32,6 +32,16 @@ const AT_WORK: &[(&str, &str)] = &[
     ("postgres-work-64", "PostgreSQL, 64 processes"),
 ];
 
+const BEHIND_POOLER: &[(&str, &str)] = &[
+    ("postgres-pooler-16", "16 processes hold for 5 ms"),
+    ("postgres-pooler-64", "64 processes"),
+    ("postgres-pooler-sqlx", "16 processes, sqlx"),
+    (
+        "postgres-pooler-semaphore",
+        "16 processes, 4 permits, 20 ms",
+    ),
+];
+
 const HEADLINES: &[Headline] = &[
     Headline {
         plot: Some("wait"),
@@ -50,6 +60,30 @@ const HEADLINES: &[Headline] = &[
         workloads: AT_WORK,
     },
     Headline {
+        plot: None,
+        title: "Behind PgBouncer: p99 acquire latency",
+        figure: SLOW_WAIT,
+        unit: "milliseconds",
+        is_more_better: false,
+        workloads: BEHIND_POOLER,
+    },
+    Headline {
+        plot: None,
+        title: "Behind PgBouncer: lock utilization",
+        figure: HELD,
+        unit: "per cent",
+        is_more_better: true,
+        workloads: BEHIND_POOLER,
+    },
+    Headline {
+        plot: None,
+        title: "Behind PgBouncer: server CPU per turn",
+        figure: TURN_CPU,
+        unit: "microseconds",
+        is_more_better: false,
+        workloads: BEHIND_POOLER,
+    },
+    Headline {
         // The stores differ too much for one scale.
         plot: None,
         title: "Uncontended latency of acquire and release",
@@ -63,6 +97,14 @@ const HEADLINES: &[Headline] = &[
             ("postgres-one", "PostgreSQL"),
             ("postgres-new", "PostgreSQL, new keys"),
             ("postgres-network", "PostgreSQL, 0.5 ms away"),
+            (
+                "postgres-dropped-new",
+                "PostgreSQL, 0.5 ms away, dropped guard, new keys",
+            ),
+            (
+                "postgres-dropped-one",
+                "PostgreSQL, 0.5 ms away, dropped guard, one key",
+            ),
             ("mysql-one", "MariaDB"),
             ("mongodb-one", "MongoDB, three members"),
             ("etcd-one", "etcd"),

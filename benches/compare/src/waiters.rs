@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::client::{Client, Target, Workload};
 use crate::contestants;
-use crate::measure::now;
+use crate::measure::{ChildrenCpu, now};
 use crate::rotation::{Environment, runtime};
 
 /// The first argument of a process of waiters.
@@ -81,12 +81,15 @@ pub(crate) struct Grants {
     pub(crate) end: Duration,
     /// The number of commands that the clients sent for each grant, on a single Redis.
     pub(crate) commands: Option<f64>,
+    /// The CPU time of the server from the warm-up until `end`, if its process is known.
+    pub(crate) server_cpu: Option<Duration>,
+    pub(crate) permits: u32,
 }
 
 impl Crowd {
     /// Lets the crowd compete with the client `C` on the server at `url`, or on several.
     pub(crate) fn compete<C: Client>(self, environment: &Environment, url: &str) -> Grants {
-        self.compete_with_first::<C>(environment, url, url)
+        self.compete_with_first::<C>(environment, url, url, None)
     }
 
     /// The same, but the first process has another way to the server.
@@ -95,6 +98,7 @@ impl Crowd {
         environment: &Environment,
         url: &str,
         first_url: &str,
+        server_process: Option<u32>,
     ) -> Grants {
         let processes = self.processes.min(self.waiters);
         let mut children: Vec<Child> = (0..processes)
@@ -125,6 +129,12 @@ impl Crowd {
             let input = child.stdin.as_mut().expect("a pipe");
             writeln!(input, "{}", end.as_nanos()).expect("the process reads it");
         }
+        let server_cpu = server_process.map(|process| {
+            thread::sleep(start.saturating_sub(now()));
+            let cpu = ChildrenCpu::read(process);
+            thread::sleep(end.saturating_sub(now()));
+            cpu.elapsed()
+        });
         let lines = outputs.into_iter().flat_map(|output| {
             let lines = output.lines().map(|line| line.expect("text"));
             lines.take_while(|line| line != DONE)
@@ -137,7 +147,7 @@ impl Crowd {
         }
         let commands = (environment.commands(C::SENDS) - before) as f64 / all.len() as f64;
         all.sort_by_key(|grant| grant.granted);
-        if self.habit != Habit::Reading {
+        if self.habit != Habit::Reading && C::PERMITS == 1 {
             let overlap = all.windows(2).find(|pair| pair[0].overlaps(&pair[1]));
             assert_eq!(overlap, None, "{} had two holders", C::name());
         }
@@ -146,6 +156,8 @@ impl Crowd {
             all,
             end,
             commands: is_counted.then_some(commands),
+            server_cpu,
+            permits: C::PERMITS,
         }
     }
 
@@ -252,6 +264,8 @@ pub(crate) fn run(arguments: &[String]) {
         contestants::contended_on_quorum(&mut part);
     } else if url.starts_with("postgres:") {
         contestants::contended_on_postgres(&mut part);
+        part.add::<contestants::ours::OnSqlx>();
+        part.add::<contestants::ours::PostgresSemaphore>();
     } else {
         contestants::contended(&mut part);
         part.add::<contestants::ours::Lingering>();

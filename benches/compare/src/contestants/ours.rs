@@ -8,6 +8,7 @@ use fencelock::{
     FredBackend, LocalHandoff, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend,
     Quorum, RedisBackend, Released, RenewalPolicy,
 };
+use sqlx::postgres::{PgConnectOptions, PgPool};
 
 use crate::client::{Client, PATIENCE, Target};
 
@@ -210,6 +211,62 @@ impl<const AS_TEXT: bool> Client for OnPostgres<AS_TEXT> {
 
     async fn take(&self, key: &str) -> LockGuard {
         take(&self.0, key).await
+    }
+
+    async fn give_back(&self, guard: LockGuard) {
+        give_back(guard).await;
+    }
+}
+
+/// fencelock with the settings of an sqlx pool.
+#[derive(Clone)]
+pub(crate) struct OnSqlx(Locks);
+
+impl Client for OnSqlx {
+    type Held = LockGuard;
+
+    fn name() -> String {
+        "fencelock (postgres), from_sqlx".to_owned()
+    }
+
+    async fn connect(target: &Target) -> Self {
+        let options: PgConnectOptions = target.url.parse().expect("a URL");
+        // PgBouncer rejects this setting.
+        let pool = PgPool::connect_lazy_with(options.extra_float_digits(None));
+        let backend = PostgresBackend::from_sqlx(&pool).expect("a thread");
+        backend.create_table().await.expect("a table");
+        Self(locks(backend, target))
+    }
+
+    async fn take(&self, key: &str) -> LockGuard {
+        take(&self.0, key).await
+    }
+
+    async fn give_back(&self, guard: LockGuard) {
+        give_back(guard).await;
+    }
+}
+
+/// A semaphore of fencelock with `postgres`.
+#[derive(Clone)]
+pub(crate) struct PostgresSemaphore(Locks);
+
+impl Client for PostgresSemaphore {
+    type Held = LockGuard;
+
+    const PERMITS: u32 = 4;
+
+    fn name() -> String {
+        format!("fencelock (postgres), {} permits", Self::PERMITS)
+    }
+
+    async fn connect(target: &Target) -> Self {
+        Self(<OnPostgres>::connect(target).await.0)
+    }
+
+    async fn take(&self, key: &str) -> LockGuard {
+        let semaphore = self.0.lock(key).permits(Self::PERMITS);
+        semaphore.acquire().await.expect("granted")
     }
 
     async fn give_back(&self, guard: LockGuard) {

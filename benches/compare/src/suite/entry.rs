@@ -57,6 +57,7 @@ pub(super) fn working<'a>(
         environment,
         url,
         far_url: None,
+        server_process: None,
         crowd: Crowd {
             waiters: processes,
             processes,

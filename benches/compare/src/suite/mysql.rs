@@ -55,6 +55,7 @@ fn crowd(environment: &Environment, arguments: &Arguments) -> Outcome {
         environment,
         url: server.url(),
         far_url: None,
+        server_process: None,
         crowd: Crowd {
             waiters: 8,
             processes: 8,

@@ -2,15 +2,19 @@
 
 use std::time::Duration;
 
+use fencelock::tokio_postgres::{self, NoTls};
+use futures_util::future::join_all;
+
 use super::entry::{Entry, FAIRNESS, WORK_NOTE, pairs, working};
 use crate::arguments::Arguments;
-use crate::client::Target;
+use crate::client::{Client, Target, Workload as _};
 use crate::contestants;
+use crate::contestants::ours::{OnPostgres, OnSqlx, PostgresSemaphore};
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
 use crate::network::Network;
 use crate::rotation::{Environment, Outcome, Run, rotate, rotate_cold};
-use crate::server::PostgresServer;
+use crate::server::{PgBouncer, PostgresServer};
 use crate::verdict::MIN_TURNS;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::Contended;
@@ -19,6 +23,11 @@ use crate::workloads::pairs::{Keys, PAIRS, Pairs, TIME};
 
 const ON_POSTGRES: &str = "fencelock (postgres)";
 const RAW_POSTGRES: &str = "raw tokio-postgres";
+const DROPPED_NOTE: &str = "A dropped guard releases its lock in the background, and the next \
+    acquisition of the same key waits for that. distributed-lock must await its release.";
+
+/// The number of sessions that [`PgBouncer`] opens at most.
+const POOL_SIZE: usize = 20;
 
 pub(super) const ENTRIES: &[Entry] = &[
     Entry {
@@ -53,6 +62,18 @@ pub(super) const ENTRIES: &[Entry] = &[
             let title = format!("{name}, 0.5 ms away: one task, one key");
             rotate(&title, pairs.runs, arguments.repetitions(20))
         },
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-dropped-new",
+        note: DROPPED_NOTE,
+        run: |environment, arguments| dropped(environment, arguments, Keys::New, "new keys"),
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-dropped-one",
+        note: DROPPED_NOTE,
+        run: |environment, arguments| dropped(environment, arguments, Keys::One, "one key"),
         goals: &[],
     },
     Entry {
@@ -107,6 +128,38 @@ pub(super) const ENTRIES: &[Entry] = &[
         run: |environment, arguments| at_work(environment, arguments, 64),
         goals: &[],
     },
+    Entry {
+        name: "postgres-pooler-16",
+        note: WORK_NOTE,
+        run: |environment, arguments| {
+            behind_pooler::<OnPostgres>(environment, arguments, 16, Habit::Working)
+        },
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-pooler-64",
+        note: WORK_NOTE,
+        run: |environment, arguments| {
+            behind_pooler::<OnPostgres>(environment, arguments, 64, Habit::Working)
+        },
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-pooler-sqlx",
+        note: WORK_NOTE,
+        run: |environment, arguments| {
+            behind_pooler::<OnSqlx>(environment, arguments, 16, Habit::Working)
+        },
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-pooler-semaphore",
+        note: "Each process holds a permit for 20 ms, and asks for the next one immediately.",
+        run: |environment, arguments| {
+            behind_pooler::<PostgresSemaphore>(environment, arguments, 16, Habit::Holding)
+        },
+        goals: &[],
+    },
 ];
 
 /// A server with the default settings for its disk, and the beginning of a title.
@@ -129,9 +182,13 @@ fn on_postgres(pairs: Pairs<'_>, title: &str, repetitions: usize) -> Outcome {
     rotate(&format!("{name}: {title}"), runs, repetitions)
 }
 
-fn contestants_on<'a>(server: &PostgresServer, mut pairs: Pairs<'a>) -> Vec<Run<'a>> {
+fn first_process(server: &PostgresServer) -> u32 {
     let process = server.sql("SELECT split_part(pg_read_file('postmaster.pid'), E'\\n', 1)");
-    pairs.server_process = Some(process.parse().expect("a process ID"));
+    process.parse().expect("a process ID")
+}
+
+fn contestants_on<'a>(server: &PostgresServer, mut pairs: Pairs<'a>) -> Vec<Run<'a>> {
+    pairs.server_process = Some(first_process(server));
     pairs.target = Target::new(server.url());
     if pairs.tasks == 1 {
         contestants::on_postgres(&mut pairs);
@@ -148,6 +205,7 @@ fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Ou
         environment,
         url: server.url(),
         far_url: Some(url_over(&network, &server)),
+        server_process: None,
         crowd: Crowd {
             waiters: 16,
             processes: 16,
@@ -169,4 +227,48 @@ fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -
     contestants::contended_on_postgres(&mut crowd);
     let title = format!("{name}, 0.5 ms away: {processes} processes work under one lock");
     rotate_cold(&title, crowd.runs, arguments.repetitions(MIN_TURNS))
+}
+
+fn dropped(environment: &Environment, arguments: &Arguments, keys: Keys, title: &str) -> Outcome {
+    let (server, name) = postgres();
+    let network = Network::start(server.port());
+    let mut pairs = pairs(environment, arguments, 1, keys, 100, TIME);
+    pairs.target = Target::new(url_over(&network, &server));
+    contestants::dropped_on_postgres(&mut pairs);
+    let title = format!("{name}, 0.5 ms away: one task drops its guard, {title}");
+    rotate(&title, pairs.runs, arguments.repetitions(12))
+}
+
+/// The waiters have no listener, so they poll.
+fn behind_pooler<C: Client>(
+    environment: &Environment,
+    arguments: &Arguments,
+    processes: usize,
+    habit: Habit,
+) -> Outcome {
+    let (server, name) = postgres();
+    let pooler = PgBouncer::start(&server);
+    let config: tokio_postgres::Config = pooler.url().parse().expect("a URL");
+    environment.runtime.block_on(fill_pool(&config));
+    let network = Network::start(config.get_ports()[0]);
+    let url = url_over(&network, &server);
+    let mut contended = working(environment, arguments, url, processes);
+    contended.crowd.habit = habit;
+    contended.server_process = Some(first_process(&server));
+    contended.add::<C>();
+    let title = format!("{name} behind PgBouncer, 0.5 ms away: {processes} processes, one lock");
+    rotate_cold(&title, contended.runs, arguments.repetitions(MIN_TURNS))
+}
+
+/// Makes the pooler open all its sessions, which it would otherwise do during the measurement.
+async fn fill_pool(config: &tokio_postgres::Config) {
+    let begin = async |_| {
+        let (client, connection) = config.connect(NoTls).await.expect("a connection");
+        tokio::spawn(connection);
+        client.batch_execute("BEGIN").await.expect("a session");
+        client
+    };
+    for client in join_all((0..POOL_SIZE).map(begin)).await {
+        client.batch_execute("COMMIT").await.expect("a response");
+    }
 }

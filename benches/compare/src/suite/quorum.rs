@@ -102,6 +102,7 @@ fn crowd_on_quorum(
         environment,
         url: urls.join(" "),
         far_url: None,
+        server_process: None,
         crowd: Crowd {
             waiters: processes,
             processes,

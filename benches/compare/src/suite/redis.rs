@@ -284,6 +284,7 @@ fn greedy<'a>(
         environment,
         url: environment.server.url(),
         far_url: None,
+        server_process: None,
         crowd: Crowd {
             waiters: arguments.size(64),
             processes,

@@ -21,13 +21,17 @@ pub(crate) const CHANGES: &str = "owner changes/s";
 /// The median time from the start of a release to the grant in another process that was waiting.
 pub(crate) const GAP: &str = "release to grant, ms";
 
-/// The crowd takes an exclusive lock again and again.
+pub(crate) const TURN_CPU: &str = "server CPU a turn, us";
+
+/// The crowd takes a lock again and again.
 pub(crate) struct Contended<'a> {
     pub(crate) environment: &'a Environment,
     /// Of the server, or of several.
     pub(crate) url: String,
     /// For the first process, if that is farther away.
     pub(crate) far_url: Option<String>,
+    /// The first process of a server that does its work in child processes, as PostgreSQL does.
+    pub(crate) server_process: Option<u32>,
     pub(crate) crowd: Crowd,
     pub(crate) runs: Vec<Run<'a>>,
 }
@@ -39,9 +43,10 @@ impl Workload for Contended<'_> {
         }
         let (environment, url, crowd) = (self.environment, self.url.clone(), self.crowd);
         let first = self.far_url.clone().unwrap_or_else(|| url.clone());
+        let server_process = self.server_process;
         let repetition = move || {
             figures(
-                &crowd.compete_with_first::<C>(environment, &url, &first),
+                &crowd.compete_with_first::<C>(environment, &url, &first, server_process),
                 crowd,
             )
         };
@@ -68,7 +73,8 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
             .all
             .iter()
             .map(|it| it.done.min(grants.end).saturating_sub(it.granted));
-        sample.set(HELD, held.sum::<Duration>().as_secs_f64() / seconds * 100.0);
+        let held = held.sum::<Duration>() / grants.permits;
+        sample.set(HELD, held.as_secs_f64() / seconds * 100.0);
         let mut waits: Vec<_> = grants
             .all
             .iter()
@@ -84,7 +90,7 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     let turns = grants
         .all
         .windows(2)
-        .filter(|it| it[1].requested < it[0].done);
+        .filter(|it| grants.permits == 1 && it[1].requested < it[0].done);
     let gaps = turns.map(|it| it[1].granted.saturating_sub(it[0].done).as_secs_f64() * 1e3);
     if let Some(gaps) = Spread::of(gaps.collect()) {
         sample.set(GAP, gaps.median);
@@ -94,6 +100,9 @@ pub(super) fn figures(grants: &Grants, crowd: Crowd) -> Sample {
     sample.set("Jain index", jain(&by_waiter));
     sample.set("never served", unserved as f64);
     sample.set(LONGEST_WAIT, longest_wait(&grants.all));
+    if let Some(cpu) = grants.server_cpu {
+        sample.set(TURN_CPU, cpu.as_secs_f64() * 1e6 / owners.len() as f64);
+    }
     if let Some(each) = grants.commands {
         sample.set("commands per acquisition", each);
     }
