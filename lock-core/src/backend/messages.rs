@@ -42,9 +42,10 @@ pub struct AcquireRequest<'a> {
     /// further attempt. It is 3 s, or up to 30 s for a high-latency waiter. These times assume that
     /// [`Busy::recheck`] is at most a second.
     pub max_silence: Duration,
-    /// `Some` if the attempt follows a wake-up. If the waiter is next in line, the store may delay
-    /// its response for up to this long, and apply the attempt when the lock becomes free. It may
-    /// ignore this. The time is at most 50 ms, and zero on a slow store.
+    /// `Some` if the attempt follows a wake-up, or a response with [`Busy::may_park`]. If the
+    /// waiter is next in line, the store may delay its response for up to this long, and apply the
+    /// attempt when the lock becomes free. It may ignore this. The time is at most 50 ms, and zero
+    /// on a slow store.
     pub park_for: Option<Duration>,
     /// The caller's timeout, if it is known. The caller drops the call when it expires.
     pub patience: Option<Duration>,
@@ -199,6 +200,9 @@ pub struct Busy {
     /// nevertheless in a FIFO queue, so it need not write a *claim*, the helper entry with which an
     /// overtaken waiter asks to get the lock next.
     pub is_queued: bool,
+    /// For a waiter with a `place` that the store cannot wake: its next attempt gets
+    /// [`AcquireRequest::park_for`] even without a wake-up.
+    pub may_park: bool,
 }
 
 impl Busy {
@@ -211,6 +215,7 @@ impl Busy {
             recheck: None,
             listening: false,
             is_queued: false,
+            may_park: false,
         }
     }
 

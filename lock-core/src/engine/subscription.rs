@@ -31,6 +31,8 @@ pub(crate) struct StoreSession {
     /// store that does not guarantee FIFO order in general may still queue some waiters. See
     /// [`Busy::is_queued`](crate::backend::Busy::is_queued).
     pub(crate) is_queued: bool,
+    /// [`Busy::may_park`](crate::backend::Busy::may_park) of the last attempt.
+    pub(crate) may_park: bool,
     pub(crate) subscription: Subscription,
     /// How long the last attempt took.
     pub(crate) round_trip: Duration,
@@ -39,7 +41,7 @@ pub(crate) struct StoreSession {
     pub(crate) queued: Duration,
     /// The longest time for which the store may hold back its response to the next attempt, in
     /// order to grant the lock as soon as it is free. This is `Some` only if the waiter has just
-    /// received a wake-up.
+    /// received a wake-up, or if `may_park` was set.
     pub(crate) park_for: Option<Duration>,
 }
 

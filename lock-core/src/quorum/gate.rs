@@ -66,6 +66,7 @@ impl QueuedWaiter<'_> {
             place: Some(self.gate.to_place()),
             // The queue of one member does not order the quorum.
             is_queued: false,
+            may_park: false,
             ..busy
         })
     }

@@ -36,6 +36,7 @@ mod local_handoff;
 mod lock_set;
 mod merged_renewals;
 mod names;
+mod parking_time;
 mod place;
 mod preferred_pause;
 mod property;

@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 
 use super::Acquirer;
-use crate::backend::{AcquireRequest, Attempt, Grant, Place, WaitKind};
+use crate::backend::{AcquireRequest, Attempt, Busy, Grant, WaitKind};
 use crate::engine::client::{Budget, InFlightCall, Outcome, RequestPermit};
 use crate::engine::lease::{Context, Lease, NewLease, QueueHead, Schedule};
 use crate::engine::queue::AttemptFailure;
@@ -215,7 +215,7 @@ fn run_attempt(
                     attempt.context.queues.set_order(busy.place.is_some());
                 }
                 if let Some(head) = &mut head {
-                    attempt.keep_place(head, busy.place, busy.is_queued);
+                    attempt.keep_place(head, &busy);
                 }
                 // The holder may be an earlier attempt of this process that got no response, and
                 // that the store applied later. No caller has a guard for such an attempt, so
@@ -337,15 +337,16 @@ impl PendingAttempt {
 
     /// A busy response can assign the waiter a place in the store's queue. This method saves that
     /// place in `head`, so that the waiter's next attempt keeps it.
-    fn keep_place(&self, head: &mut QueueHead, place: Option<Place>, is_queued: bool) {
-        if place.is_none() && (head.session.is_none() || !self.waits) {
+    fn keep_place(&self, head: &mut QueueHead, busy: &Busy) {
+        if busy.place.is_none() && (head.session.is_none() || !self.waits) {
             return;
         }
         let session = head.session.get_or_insert_default();
         session.round_trip = self.sent.elapsed();
-        session.is_queued = is_queued;
+        session.is_queued = busy.is_queued;
+        session.may_park = busy.may_park;
         session.update_place(
-            place,
+            busy.place.clone(),
             &self.context.store,
             self.schedule.runtime(),
             &self.key,

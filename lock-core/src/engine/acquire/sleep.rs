@@ -194,17 +194,18 @@ impl<'a> Sleeper<'a> {
         telemetry::waiting(self.acquirer.key, pause);
         self.head.heartbeat(Moment::now(), pause, !listens);
         let awake = self.sleep(pause, listens, pending::<()>()).await?;
-        if !matches!(awake, Awake::Woken) && !self.wait_for_permit(listens).await? {
-            return Ok(false);
-        }
-        if had_spurious_wakeup {
+        let is_woken = matches!(awake, Awake::Woken) || self.wait_for_permit(listens).await?;
+        if is_woken && had_spurious_wakeup {
             // The previous wake-up did not lead to a grant. Wait briefly, so that a store that
             // sends wake-ups continuously cannot cause a busy loop.
             min_delay(self.since).await;
         }
-        let time = parking_time(&self.acquirer.resolved, self.session().round_trip);
-        self.session().park_for = Some(time.min(self.time_left()));
-        Ok(true)
+        let may_park = std::mem::take(&mut self.session().may_park);
+        if is_woken || may_park {
+            let time = parking_time(&self.acquirer.resolved, self.session().round_trip);
+            self.session().park_for = Some(time.min(self.time_left()));
+        }
+        Ok(is_woken)
     }
 
     /// If the last attempt got a slow response, waits for a semaphore permit before the next
