@@ -6,7 +6,10 @@ use std::time::Duration;
 use lock_core::backend::WaitKind;
 use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockError, Place};
 use lock_postgres::PostgresBackend;
+use lock_postgres::tokio_postgres::Config;
+use lock_testkit::eventually;
 use lock_testkit::server::{PgBouncer, PostgresServer};
+use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -17,6 +20,9 @@ const WAITERS: &str =
 
 /// Changes with each write and each lock of the row.
 const VERSION: &str = "SELECT xmin, xmax FROM fencelock WHERE key = 'k'";
+
+/// The beginning of the name under which `take.sql` is prepared.
+const SHORT_ATTEMPT: &str = "fencelock_take_";
 
 struct Scene {
     server: PostgresServer,
@@ -37,12 +43,21 @@ impl Scene {
         }
     }
 
-    /// A backend that has found out that it gets no wake-ups.
     async fn poller(&self) -> PostgresBackend {
-        let backend = client_of(&self.pooler.url()).await;
-        let wakeups = backend.wakeups().unwrap();
-        wakeups.subscribe(&key("k"), None).await.unwrap_err();
-        backend
+        poller_of(&self.pooler.url()).await
+    }
+
+    async fn poller_behind_proxy(&self) -> (PostgresBackend, TcpProxy) {
+        let pooler: Config = self.pooler.url().parse().unwrap();
+        let proxy = TcpProxy::start(pooler.get_ports()[0]);
+        (poller_of(&url("postgres", &[proxy.port()])).await, proxy)
+    }
+
+    /// Moves the time of the last grant. If it is in the future, the lock seems hot to the first
+    /// waiter when it enters the queue, however slow the machine is.
+    fn shift_grant(&self, hours: i32) {
+        let statement = format!("UPDATE fencelock SET token = token + {hours} * 3600000000");
+        self.server.sql(&statement);
     }
 
     /// Keeps all places alive without further attempts.
@@ -53,6 +68,14 @@ impl Scene {
                  FROM jsonb_array_elements(waiters) AS it)"#,
         );
     }
+}
+
+/// A backend that has found out that it gets no wake-ups.
+async fn poller_of(url: &str) -> PostgresBackend {
+    let backend = client_of(url).await;
+    let wakeups = backend.wakeups().unwrap();
+    wakeups.subscribe(&key("k"), None).await.unwrap_err();
+    backend
 }
 
 /// Enters the queue of the lock `k`.
@@ -113,6 +136,123 @@ async fn a_wait_that_times_out_or_is_dropped_leaves_the_lock_free() {
         waiter.try_acquire().await.unwrap().release().await.unwrap();
         assert_eq!(scene.server.sql(WAITERS), "0");
     }
+}
+
+#[tokio::test]
+async fn the_short_attempt_is_repeated_only_on_a_hot_lock_and_if_the_caller_has_time() {
+    let scene = Scene::start().await;
+    for (name, hours, park_for, expected) in [
+        ("hot", 1, Some(TTL), true),
+        ("no parking", 1, None, false),
+        ("no time", 1, Some(Duration::from_nanos(1)), false),
+        ("idle", -1, Some(TTL), false),
+    ] {
+        let (poller, proxy) = scene.poller_behind_proxy().await;
+        let (k, me) = (key(name), owner());
+        take(&scene.direct, &k, &owner()).await;
+        scene.shift_grant(hours);
+        let mut request = AcquireRequest::new(&k, &me, TTL);
+        let place = busy(&poller, request).await.place;
+        request.park_for = park_for;
+        let mut short_attempt = proxy.stall_next(SHORT_ATTEMPT);
+        let is_sent = tokio::select! {
+            () = short_attempt.kept() => true,
+            _ = busy(&poller, request.with_place(place.as_ref())) => false,
+        };
+        assert_eq!(is_sent, expected, "{name}");
+    }
+}
+
+#[tokio::test]
+async fn a_backend_repeats_the_attempt_of_one_waiter_at_a_time() {
+    let scene = Scene::start().await;
+    let (poller, proxy) = scene.poller_behind_proxy().await;
+    let wait_for = async |name: &str| {
+        let (k, me) = (key(name), owner());
+        take(&scene.direct, &k, &owner()).await;
+        scene.shift_grant(1);
+        let mut request = AcquireRequest::new(&k, &me, TTL);
+        let place = busy(&poller, request).await.place;
+        request.park_for = Some(TTL);
+        busy(&poller, request.with_place(place.as_ref())).await;
+    };
+    // The repetition ends by itself, and then another waiter may begin.
+    wait_for("earlier").await;
+    let mut first = Box::pin(wait_for("first"));
+    let mut short_attempt = proxy.keep_next(SHORT_ATTEMPT);
+    tokio::select! {
+        biased;
+        () = short_attempt.kept() => {}
+        () = &mut first => panic!("the first waiter does not repeat"),
+    }
+    let reconnects = async || poller.inspect(&key("k")).await.is_ok();
+    eventually("the backend reconnects", reconnects).await;
+    let mut short_attempt = proxy.stall_next(SHORT_ATTEMPT);
+    tokio::select! {
+        () = short_attempt.kept() => panic!("the second waiter repeats too"),
+        () = wait_for("second") => {}
+    }
+    drop(first);
+    tokio::select! {
+        () = short_attempt.kept() => {}
+        () = wait_for("third") => panic!("a dropped call prevents further repetitions"),
+    }
+}
+
+#[tokio::test]
+async fn a_wait_that_ends_during_the_repetition_leaves_the_lock_free() {
+    let scene = Scene::start().await;
+    for times_out in [true, false] {
+        let (poller, proxy) = scene.poller_behind_proxy().await;
+        let waiter = lock(&poller).with_wait(SECOND);
+        let guard = lock(&scene.direct).acquire().await.unwrap();
+        scene.shift_grant(1);
+        let mut short_attempt = proxy.stall_next(SHORT_ATTEMPT);
+        let mut wait = None;
+        // After a slow response, a waiter has no time to repeat.
+        let repeats = async || {
+            tokio::select! {
+                () = short_attempt.kept() => true,
+                _ = wait.insert(Box::pin(waiter.acquire())) => false,
+            }
+        };
+        eventually("the waiter repeats its attempt", repeats).await;
+        let wait = wait.filter(|_| times_out);
+        guard.release().await.unwrap();
+        short_attempt.deliver().await;
+        sleep(SECOND).await;
+        // This closes the connection, so the waiter never learns the outcome.
+        drop(short_attempt);
+        if let Some(wait) = wait {
+            wait.await.unwrap_err();
+        }
+        let is_free = "SELECT owner IS NULL AND waiters IS NULL FROM fencelock WHERE key = 'k'";
+        until(&scene.server, is_free, "t").await;
+    }
+}
+
+#[tokio::test]
+async fn a_queue_of_pollers_drains_in_fifo_order() {
+    let scene = Scene::start().await;
+    let (poller, k) = (scene.poller().await, key("k"));
+    let mut holder = owner();
+    take(&scene.direct, &k, &holder).await;
+    let mut places = Vec::new();
+    for _ in 0..6 {
+        places.push(enter(&poller, 1).await);
+    }
+    for first in 0..places.len() {
+        scene.direct.release(&k, &holder).await.unwrap();
+        holder = owner();
+        for (number, place) in places.iter().enumerate().skip(first).rev() {
+            let mut request = AcquireRequest::new(&k, &holder, TTL).with_place(Some(place));
+            request.park_for = Some(TTL);
+            request.max_silence = TTL;
+            let attempt = poller.try_acquire(request).await.unwrap();
+            assert_eq!(matches!(attempt, Attempt::Granted(_)), number == first);
+        }
+    }
+    assert_eq!(scene.server.sql(WAITERS), "0");
 }
 
 #[tokio::test]
