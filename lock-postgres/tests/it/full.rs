@@ -12,6 +12,7 @@
 mod capacity;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
+mod without_listener;
 
 use fixtures::postgres::{Kind, Postgres};
 use lock_core::BackendErrorKind;

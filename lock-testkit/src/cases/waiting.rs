@@ -428,7 +428,8 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
                 let again = AcquireRequest::new(&key, &me, HOLD).with_place(place);
                 let again = answered(&frozen, again).await;
                 assert!(matches!(again, Attempt::Busy(_)), "the lock is held");
-                Some(subscribed.expect("a subscription is confirmed"))
+                // Behind a pooler, a store can have a queue but no wake-ups.
+                subscribed.ok()
             };
             // All of them must be queued while the lock is still held.
             let all = (0..scaled(50, 500)).take_while(|_| !is_out_of_time(start, HOLD / 4));
