@@ -1,5 +1,5 @@
-//! Waiters that poll. They need many round trips within one time limit, so no other program may
-//! run at the same time.
+//! Waiters that poll, and a failover of Redis with many locks. They need many round trips within
+//! one time limit, so no other program may run at the same time.
 #![cfg(all(feature = "postgres", feature = "redis", unix))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -10,6 +10,8 @@
     reason = "tests"
 )]
 
+#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
+mod failover;
 mod pollers;
 #[allow(
     dead_code,
@@ -18,3 +20,8 @@ mod pollers;
     reason = "each test target needs a part"
 )]
 mod support;
+
+use tokio::sync::Mutex;
+
+/// The tests take turns, because they share the machine and the threads of the library.
+static ALONE: Mutex<()> = Mutex::const_new(());

@@ -1,4 +1,4 @@
-//! A quorum of slow stores, and how long a failover of Redis interrupts locks.
+//! A quorum of slow stores.
 #![cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -18,7 +18,5 @@
 mod support;
 
 mod deployments {
-    #[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
-    mod failover;
     mod slow_quorum;
 }

@@ -6,6 +6,7 @@ use lock_testkit::stall;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
+use crate::ALONE;
 use crate::support::*;
 
 async fn a_poller_is_served(url: String) {
@@ -47,12 +48,14 @@ async fn a_poller_is_served(url: String) {
 
 #[tokio::test]
 async fn a_poller_is_served_beside_the_queue_of_redis() {
+    let _alone = ALONE.lock().await;
     let server = RedisServer::start();
     a_poller_is_served(server.url()).await;
 }
 
 #[tokio::test]
 async fn a_poller_is_served_beside_the_queue_of_postgres() {
+    let _alone = ALONE.lock().await;
     let server = PostgresServer::start();
     server.sql(PostgresBackend::TABLE);
     server.sql(PostgresBackend::MIGRATION);

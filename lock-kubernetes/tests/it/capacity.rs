@@ -12,9 +12,13 @@ use lock_kubernetes::KubernetesBackend;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
 use lock_testkit::tcp_proxy::TcpProxy;
 use serde_json::json;
+use tokio::sync::Mutex;
 use tokio::time::sleep;
 
 use crate::server::{self, ApiServer};
+
+/// The tests take turns, because they share the machine and the threads of the library.
+static ALONE: Mutex<()> = Mutex::const_new(());
 
 const ELECTIONS: usize = 200;
 const ROUND_TRIP: Duration = Duration::from_millis(300);
@@ -92,7 +96,7 @@ async fn two_hundred_distant_jobs_run_beside_held_locks() {
 }
 
 async fn at_a_distance(test: impl AsyncFnOnce(Locks, &TcpProxy) -> Result<(), String>) {
-    // The heavy cases of the suite would slow down the shared server.
+    let _alone = ALONE.lock().await;
     let Some(server) = server::is_here().then(|| ApiServer::start("")) else {
         return;
     };
@@ -111,6 +115,7 @@ async fn at_a_distance(test: impl AsyncFnOnce(Locks, &TcpProxy) -> Result<(), St
 /// The FlowSchema of the guide, with five seats and no queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn two_hundred_leases_stay_held_with_five_seats_and_few_refusals() {
+    let _alone = ALONE.lock().await;
     let Some(server) = server::is_here().then(|| ApiServer::start("")) else {
         return;
     };

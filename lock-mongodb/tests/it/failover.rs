@@ -1,55 +1,10 @@
-//! A replica set loses its primary, or its majority.
+//! Members that cannot grant a lock: a primary without its majority, and a secondary.
 
-use lock_core::{LockError, LockGuard, Locks, Moment};
+use lock_core::{LockError, Locks};
 use lock_mongodb::MongodbBackend;
-use lock_testkit::HeldLocks;
-use mongodb::bson::doc;
 use tokio::task::block_in_place;
-use tokio::time::sleep;
 
-use crate::support::{SECOND, SET, documents, locks, needs_server, start_set};
-
-/// Each of these would let a failover undo a grant.
-const WEAK: &str = "&w=1&journal=false&readPreference=secondary&readConcernLevel=local";
-
-/// Tries each lock in turn until `end`. Returns how often it was busy.
-async fn try_to_steal(rival: &Locks, guards: &[LockGuard], end: impl Fn() -> bool) -> usize {
-    let mut busy = 0;
-    for guard in guards.iter().cycle().take_while(|_| !end()) {
-        let attempt = rival.lock(guard.key().name()).try_acquire().await;
-        assert!(attempt.is_err() || !guard.is_held(), "two holders");
-        busy += usize::from(attempt.unwrap_err().is_busy());
-        sleep(SECOND / 20).await;
-    }
-    busy
-}
-
-/// With the default settings of the locks and of MongoDB's elections.
-#[tokio::test(flavor = "multi_thread")]
-async fn held_locks_outlast_a_killed_primary_and_a_step_down_and_a_rival_gets_none() {
-    needs_server!();
-    let mut set = start_set();
-    set.set_election_timeout(10 * SECOND);
-    let connect = async || Locks::new(MongodbBackend::connect(set.url() + WEAK).await.unwrap());
-    let (holder, rival) = (connect().await, connect().await);
-    let held = HeldLocks::take(&holder, 200, 5 * SECOND).await;
-    let outlast_a_ttl = async || {
-        let start = Moment::now();
-        let stealing = try_to_steal(&rival, held.guards(), || start.elapsed() > 35 * SECOND);
-        let (kept, busy) = tokio::join!(held.hold_for(35 * SECOND), stealing);
-        assert_eq!(kept, Ok(()));
-        assert!(busy > 0, "the rival has not reached the new primary");
-    };
-
-    set.members[0].stop();
-    outlast_a_ttl().await;
-    let second = set.primary();
-    block_in_place(|| set.members[0].restart());
-    let step_down = doc! { "replSetStepDown": 60, "secondaryCatchUpPeriodSecs": 30 };
-    block_in_place(|| set.members[second].run("admin", step_down));
-    outlast_a_ttl().await;
-    assert_ne!(set.primary(), second);
-}
+use crate::support::{SECOND, SET, WEAK, documents, locks, needs_server, start_set};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_primary_without_its_majority_grants_nothing_and_the_error_says_so() {

@@ -10,6 +10,9 @@ use mongodb::bson::{Document, doc};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
+/// Each of these options would let a failover undo a grant.
+pub(crate) const WEAK: &str = "&w=1&journal=false&readPreference=secondary&readConcernLevel=local";
+
 /// For all tests that do not disturb their servers. The first member is the primary.
 pub(crate) static SET: LazyLock<MongodbReplicaSet> = LazyLock::new(start_set);
 pub(crate) static SECURE: LazyLock<MongodbServer> = LazyLock::new(start_secure);

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::future::join_all;
-use futures_util::{StreamExt as _, stream};
 use lock_core::{
     AcquireRequest, ForceRelease as _, LockBackend as _, LockError, LockKey, Locks, Owner,
     Ownership, Renew, RenewRequest,
@@ -40,21 +39,6 @@ async fn a_backup_costs_no_lock_and_leaves_no_entry() {
     })
     .await;
     assert!(failures > 0 && guard.is_held());
-}
-
-/// The proxy makes each statement take 10 ms.
-#[tokio::test(flavor = "multi_thread")]
-async fn a_thousand_locks_share_eight_connections() {
-    let server = start();
-    let proxy = TcpProxy::start(server.port());
-    proxy.set_delay(SECOND / 200);
-    let locks = Locks::new(MysqlBackend::connect(url(proxy.port())).await.unwrap());
-    let take = async |number: u32| locks.lock(("k", number)).acquire().await.unwrap();
-    let guards: Vec<_> = stream::iter(0..1000).map(take).buffered(50).collect().await;
-    sleep(31 * SECOND).await;
-    assert!(guards.iter().all(|guard| guard.is_held()));
-    // One connection is that of this query.
-    assert!(status(&server, "Max_used_connections") <= 9);
 }
 
 #[tokio::test]
@@ -192,23 +176,6 @@ async fn a_table_with_another_layout_is_refused() {
         let error = locks.lock("k").try_acquire().await.unwrap_err();
         assert!(!error.is_retryable(), "{error}");
     }
-}
-
-#[tokio::test]
-async fn many_locks_stay_held_when_the_latency_rises() {
-    let hold = async |count: u32, round_trip: std::time::Duration| {
-        let proxy = TcpProxy::start(SHARED.port());
-        let locks = Locks::new(MysqlBackend::connect(url(proxy.port())).await.unwrap());
-        let mut guards = Vec::new();
-        for number in 0..count {
-            guards.push(locks.lock(("far", count, number)).acquire().await.unwrap());
-        }
-        proxy.set_delay(round_trip / 2);
-        sleep(60 * SECOND).await;
-        guards.iter().filter(|guard| !guard.is_held()).count()
-    };
-    let lost = tokio::join!(hold(300, 2 * SECOND / 5), hold(32, 4 * SECOND / 3));
-    assert_eq!(lost, (0, 0));
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! The conformance suite with its heavy cases, and many locks in a bucket with high latency.
+//! The conformance suite with its heavy cases.
 #![cfg(all(unix, feature = "azure", feature = "gcs", feature = "s3"))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -9,7 +9,6 @@
     reason = "tests"
 )]
 
-mod capacity;
 mod conformance;
 
 use fixtures::bucket as server;

@@ -9,6 +9,7 @@ use lock_testkit::HeldLocks;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
 use tokio::task::JoinSet;
 
+use crate::ALONE;
 use crate::support::*;
 
 /// Makes each commit that has written to the table take `time`. As in a wait for a synchronous
@@ -36,6 +37,7 @@ async fn assert_no_loss(
     commit: Duration,
     client: fn(&str) -> PostgresBackend,
 ) {
+    let _alone = ALONE.lock().await;
     let (server, other) = server_and_client().await;
     let locks = Locks::new(client(&server.url()));
     let held = HeldLocks::take(&locks, count, 10 * SECOND).await;

@@ -1,4 +1,4 @@
-//! The conformance suite on each deployment other than one plain server, and slow commits.
+//! The conformance suite on each deployment other than one plain server.
 #![cfg(unix)]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -9,7 +9,6 @@
     reason = "tests"
 )]
 
-mod capacity;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 mod without_listener;

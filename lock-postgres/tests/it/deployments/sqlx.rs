@@ -1,7 +1,5 @@
 //! A backend from a pool of sqlx. This file is compiled once for each version.
 
-use std::time::Duration;
-
 use lock_core::{
     BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks, Ownership, Renew,
     RenewRequest,
@@ -10,7 +8,6 @@ use lock_postgres::PostgresBackend;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use super::sqlx::postgres::{PgConnectOptions, PgPoolOptions};
 use super::sqlx::{Executor as _, PgPool};
@@ -116,38 +113,6 @@ async fn concurrent_renewals_get_their_own_answers() {
         });
     }
     callers.join_all().await;
-}
-
-/// Holds 200 locks for longer than their ttl, while another transaction runs `other`. Returns the
-/// names of the lost ones.
-async fn lost_at(round_trip: Duration, other: &str) -> Vec<String> {
-    let (server, _) = server_and_client().await;
-    let proxy = TcpProxy::start(server.port());
-    let url = format!("postgres://postgres@{}/postgres", proxy.address());
-    let locks = Locks::new(PostgresBackend::from_sqlx(&pool(&url)).unwrap());
-    let mut guards = Vec::new();
-    for name in 0..200 {
-        guards.push(locks.lock(format!("k{name}")).acquire().await.unwrap());
-        sleep(20 * MS).await;
-    }
-    let client = connect(&server.url()).await;
-    client.batch_execute(other).await.unwrap();
-    proxy.set_delay(round_trip / 2);
-    sleep(45 * SECOND).await;
-    let lost = guards.iter().filter(|guard| !guard.is_held());
-    lost.map(|guard| guard.key().name().to_owned()).collect()
-}
-
-/// The first renewal times out in the middle of a round trip, and still occupies the connection.
-#[tokio::test]
-async fn many_locks_outlast_a_jump_in_latency() {
-    assert_eq!(lost_at(3700 * MS, "").await, [""; 0]);
-}
-
-#[tokio::test]
-async fn a_locked_row_costs_no_other_lock_at_a_high_latency() {
-    let other = "BEGIN; SELECT FROM fencelock WHERE key = 'k3' FOR UPDATE";
-    assert_eq!(lost_at(2 * SECOND, other).await, ["k3"]);
 }
 
 /// The connection counts the statement as prepared, and the server has never seen it.

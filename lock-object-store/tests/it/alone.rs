@@ -1,14 +1,22 @@
 //! More locks than the client has connections, in a bucket with high latency.
+#![cfg(all(unix, feature = "azure", feature = "gcs", feature = "s3"))]
+#![allow(
+    clippy::arithmetic_side_effects,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    clippy::panic,
+    clippy::unwrap_used,
+    reason = "tests"
+)]
 
 use std::time::Duration;
 
+use fixtures::bucket::{KEYS, Kind, Server};
 use lock_core::Locks;
 use lock_object_store::ObjectStoreBackend;
 use lock_testkit::HeldLocks;
 use lock_testkit::stall::{fail_unless_stalled, measure_store};
 use lock_testkit::tcp_proxy::TcpProxy;
-
-use crate::server::{KEYS, Kind, Server};
 
 const ROUND_TRIP: Duration = Duration::from_millis(1300);
 
@@ -18,7 +26,6 @@ const TOLERATED_STALL: Duration = Duration::from_secs(1);
 /// A request that is dropped costs its connection, and its repetition pays for a handshake.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hundred_distant_locks_stay_held_with_fewer_than_fifty_connections() {
-    // The heavy cases of the suite would slow down the shared server.
     let Some(server) = Kind::Minio.is_here().then(|| Server::start(Kind::Minio)) else {
         return;
     };

@@ -11,6 +11,7 @@ use futures_util::future::join_all;
 use lock_testkit::stall;
 use tokio::task::{JoinHandle, block_in_place};
 
+use crate::ALONE;
 use crate::support::*;
 
 /// Longer than a failover takes.
@@ -264,6 +265,7 @@ async fn fail_over_in_a_cluster(redis_holds: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn sentinels_replace_the_primary_of_200_locks_with_waiters() {
+    let _alone = ALONE.lock().await;
     for redis_holds in [true, false] {
         fail_over_behind_sentinel(redis_holds).await;
     }
@@ -271,6 +273,7 @@ async fn sentinels_replace_the_primary_of_200_locks_with_waiters() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_replaces_the_master_of_200_locks_with_waiters() {
+    let _alone = ALONE.lock().await;
     for redis_holds in [true, false] {
         fail_over_in_a_cluster(redis_holds).await;
     }
