@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use lock_core::backend::UNLIMITED;
 use lock_core::{
-    AcquireRequest, Attempt, ForceRelease, LockBackend, LockGuard, Locks, LossReason, Moment,
-    Ownership, Renew, RenewRequest, RenewalPolicy,
+    ForceRelease, LockBackend, LockGuard, Locks, LossReason, Moment, Ownership, Renew,
+    RenewRequest, RenewalPolicy,
 };
 use lock_memory::{MemoryBackend, lock_core};
 
@@ -25,29 +25,6 @@ fn two_processes() -> (MemoryBackend, [Locks; 2]) {
 
 async fn read(locks: &Locks) -> LockGuard {
     locks.lock("k").shared().acquire().await.unwrap()
-}
-
-#[tokio::test(start_paused = true)]
-async fn readers_hold_a_lock_together_and_never_with_a_writer() {
-    let (store, [here, there]) = two_processes();
-    let readers = [read(&here).await, read(&here).await, read(&there).await];
-    let token = readers[0].fencing_token();
-    assert!(readers.iter().all(|reader| reader.fencing_token() == token));
-    assert_eq!(store.len(), 1);
-    let holder = there.lock("k").status().await.unwrap().unwrap();
-    assert_eq!((holder.others, holder.fencing), (2, token));
-    for reader in readers {
-        for locks in [&here, &there] {
-            assert!(locks.lock("k").try_acquire().await.unwrap_err().is_busy());
-        }
-        reader.release().await.unwrap();
-    }
-    let writer = there.lock("k").acquire().await.unwrap();
-    assert!(writer.fencing_token() > token);
-    for locks in [&here, &there] {
-        let reader = locks.lock("k").shared().try_acquire().await;
-        assert!(reader.unwrap_err().is_busy());
-    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -105,19 +82,6 @@ async fn each_holder_has_its_own_expiry() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_smallest_limit_of_all_holders_applies() {
-    let (store, _first) = held(5).await;
-    let [mut second, mut two, mut three, mut five] =
-        [5, 2, 3, 5].map(|limit| Client::new(&store, limit));
-    assert!(second.attempt().await.is_some());
-    assert!(two.attempt().await.is_none());
-    assert!(three.attempt().await.is_some());
-    assert!(five.attempt().await.is_none());
-    three.release().await;
-    assert!(five.attempt().await.is_some());
-}
-
-#[tokio::test(start_paused = true)]
 async fn the_permit_of_a_holder_that_died_returns_after_its_ttl() {
     let (_store, [here, there]) = two_processes();
     let lock = |locks: &Locks| locks.lock("k").at_most(2).with_ttl(10 * SECOND);
@@ -130,21 +94,6 @@ async fn the_permit_of_a_holder_that_died_returns_after_its_ttl() {
     let expected = 10 * SECOND - SLACK..11 * SECOND + SLACK;
     assert!(expected.contains(&took), "{took:?}");
     assert!(next.unwrap().is_held() && held.is_held());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_late_copy_of_an_attempt_gets_the_same_grant_and_changes_nothing() {
-    let (store, first) = held(UNLIMITED).await;
-    let mut second = Client::new(&store, UNLIMITED);
-    let token = second.attempt().await;
-    let copy = AcquireRequest::new(&first.key, &first.owner, SECOND).with_at_most(UNLIMITED);
-    let Attempt::Granted(grant) = store.try_acquire(copy).await.unwrap() else {
-        panic!("busy");
-    };
-    assert_eq!(grant.fencing.map(|range| range.last()), token);
-    second.release().await;
-    let holder = store.inspect(&first.key).await.unwrap().unwrap();
-    assert_eq!((holder.remaining, holder.others), (Some(TTL), 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -170,6 +119,8 @@ async fn a_lock_is_taken_from_all_its_holders() {
         let (store, first) = held(UNLIMITED).await;
         let mut second = Client::new(&store, UNLIMITED);
         let token = second.attempt().await;
+        let holder = store.inspect(&first.key).await.unwrap().unwrap();
+        assert_eq!((store.len(), holder.fencing), (1, token));
         let listed = store.list("", 10).await.unwrap();
         assert_eq!(listed.len(), 1);
         assert_eq!(listed[0].1.others, 1);

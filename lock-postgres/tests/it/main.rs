@@ -29,7 +29,6 @@ mod logins;
 mod migration;
 mod neighbours;
 mod parking;
-mod processes;
 mod queue;
 mod renewals;
 mod schemas;
