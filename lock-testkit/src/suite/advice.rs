@@ -153,6 +153,16 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "the client replaces a connection that the server has closed",
             "a pool hands out a closed connection. Check it before use, or retry a read once",
         ),
+        ("outages", "a_lock_outlives_a_restart") => (
+            "a store that declares `survives_restart` keeps each entry and its expiry in a restart",
+            "the server loses its data: it keeps it in memory, or responds before it has saved a \
+             write. Make the writes durable, or do not declare `Capabilities::survives_restart`",
+        ),
+        ("outages", "tokens_rise_across_a_restart") => (
+            "each grant has a greater fencing token, also after a restart",
+            "the server loses its data, and the counter begins again. Make the writes durable, or \
+             start a missing counter from the clock",
+        ),
         ("outages" | "connections" | "silence", _) => (
             "the client replaces a closed or silent connection, and knows what it has sent",
             "a request has no timeout, a connection returns to the pool after an error or a dropped \
@@ -184,6 +194,17 @@ mod tests {
         crate::__suite_topics! { [add] }
         for path in paths {
             assert!(advice(&path, true).is_some(), "{path}");
+        }
+    }
+
+    #[test]
+    fn advice_for_a_restart_names_the_loss_of_data() {
+        for name in ["a_lock_outlives_a_restart", "tokens_rise_across_a_restart"] {
+            let case = CASES.iter().find(|case| case.test == name).unwrap();
+            for is_record_store in [false, true] {
+                let advice = advice(&case.path(), is_record_store).unwrap();
+                assert!(advice.contains("loses its data"), "{advice}");
+            }
         }
     }
 }
