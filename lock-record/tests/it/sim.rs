@@ -42,6 +42,8 @@ pub(crate) enum Flaw {
 pub(crate) struct Config {
     /// The mean time of a request and its answer.
     pub(crate) latency: Duration,
+    /// The share by which the latency may be above or below its mean.
+    pub(crate) jitter: f64,
     pub(crate) has_clock: bool,
     /// Half of the timestamps come from a server that is this much ahead.
     pub(crate) skew: Duration,
@@ -57,6 +59,7 @@ pub(crate) struct Config {
 
 pub(crate) const USUAL: Config = Config {
     latency: Duration::from_millis(30),
+    jitter: 0.5,
     has_clock: true,
     skew: Duration::ZERO,
     repeated: 0.0,
@@ -174,7 +177,8 @@ impl Sim {
 
     async fn travel(&self) {
         if !self.config.latency.is_zero() {
-            sleep(self.config.latency.mul_f64(0.25 + self.random() / 2.0)).await;
+            let share = 0.5 + self.config.jitter * (self.random() - 0.5);
+            sleep(self.config.latency.mul_f64(share)).await;
         }
     }
 

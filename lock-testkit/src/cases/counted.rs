@@ -10,7 +10,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::shared::join;
-use super::{BOUND, HOLD, SHORT, affordable, eager, key, locks, owner, release};
+use super::{BOUND, HOLD, SHORT, affordable, eager, key, locks, owner, release, rounds};
 use crate::fixture::Fixture;
 
 /// Of sixteen concurrent attempts, exactly as many are granted as the lock may have holders. A
@@ -20,7 +20,7 @@ pub async fn there_are_exactly_as_many_holders_as_allowed<F: Fixture>(fixture: F
     for _ in 0..16 {
         clients.push(Arc::new(fixture.client().await));
     }
-    for at_most in (2..7).cycle().take(affordable(&fixture, 24)) {
+    for (_, at_most) in rounds(affordable(&fixture, 24)).zip((2..7).cycle()) {
         let key = key(&fixture, "k");
         let mut attempts = JoinSet::new();
         for client in &clients {

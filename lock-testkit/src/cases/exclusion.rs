@@ -21,12 +21,10 @@ use crate::linear::{Answer, Calls, Operation, UNNAMED};
 /// A held key is immediately reported as busy for another client, and for another owner of the same
 /// client.
 pub async fn a_held_key_is_busy_for_everybody_else<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     take(&fixture, &a, &key, &holder, HOLD).await;
     let asked = Moment::now();
     refused(&b, &key, &owner()).await;
@@ -37,12 +35,10 @@ pub async fn a_held_key_is_busy_for_everybody_else<F: Fixture>(fixture: F) {
 
 /// A rejected attempt does not extend, shorten or take over the entry.
 pub async fn a_busy_answer_touches_nothing<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     let asked = Moment::now();
     take(&fixture, &a, &key, &holder, HOLD).await;
     sleep(50 * MILLISECOND).await;
@@ -69,6 +65,7 @@ pub async fn of_many_concurrent_attempts_one_is_granted<F: Fixture>(fixture: F) 
         clients.push(Arc::new(fixture.client().await));
     }
     for round in 0..24 {
+        report_progress();
         let (one, alone) = (key(&fixture, "k"), round % 6 == 5);
         let mut attempts = JoinSet::new();
         for client in &clients {
@@ -110,6 +107,7 @@ pub async fn two_holds_never_overlap<F: Fixture>(fixture: F) {
                     inside.fetch_sub(1, Ordering::SeqCst);
                     assert_eq!(release(&client, &key, &owner).await, Ownership::Held);
                     sections += 1;
+                    report_progress();
                 }
                 sleep(MILLISECOND * (1 + task % 3)).await;
             }
@@ -121,11 +119,9 @@ pub async fn two_holds_never_overlap<F: Fixture>(fixture: F) {
 /// A held lock is busy for others, and the error names the holder and the remaining time. The
 /// holder keeps the lock.
 pub async fn a_held_lock_is_busy_and_says_who_holds_it<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        locks(&fixture).await.with_label("a"),
-        locks(&fixture).await,
-        key(&fixture, "k"),
-    );
+    let a = locks(&fixture).await.with_label("a");
+    let b = locks(&fixture).await;
+    let key = key(&fixture, "k");
     let guard = hold(&unrenewed(&a, &key)).await;
     for other in [&a, &b] {
         let error = unrenewed(other, &key).try_acquire().await;
@@ -182,7 +178,7 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
     );
     let (start, mut tasks) = (Moment::now(), JoinSet::new());
     for client in 0..4 {
-        let locks = locks(&fixture).await.with_retry(eager());
+        let locks = locks(&fixture).await.with_retry(eager().wait_forever());
         let locks = locks.with_op_timeout(ANSWER);
         for task in 0..4 {
             let (locks, history) = (locks.clone(), history.clone());
@@ -245,6 +241,7 @@ pub async fn small_histories_are_linearizable<F: Fixture>(fixture: F) {
         clients.push(Arc::new(fixture.client().await));
     }
     for round in 0..affordable(&*fixture, 24) {
+        report_progress();
         let (key, calls) = (key(&*fixture, "k"), Arc::new(Calls::default()));
         let mut tasks = JoinSet::new();
         for (me, client) in clients.iter().enumerate().take(2 + round % 4) {

@@ -163,8 +163,10 @@ pub async fn each_guard_carries_a_greater_token<F: Fixture>(fixture: F) {
     let (key, newest) = (key(&fixture, "k"), Arc::new(Mutex::new(None)));
     let (start, mut tasks) = (Moment::now(), JoinSet::new());
     for _ in 0..10 {
-        let lock = locks(&fixture).await.lock(key.name()).with_retry(eager());
-        let lock = lock.with_op_timeout(ANSWER);
+        let lock = locks(&fixture).await.lock(key.name());
+        // Without an order among waiters, one client may wait for all grants of the others.
+        let retry = eager().wait_forever();
+        let lock = lock.with_retry(retry).with_op_timeout(ANSWER);
         let newest = Arc::clone(&newest);
         tasks.spawn(async move {
             for round in (0..grants).take_while(|_| !is_enough(start)) {

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::{
-    BOUND, HOLD, LEASE, MILLISECOND, SECOND, affordable, assert_outlives, attempt, comes_free,
+    BOUND, HOLD, LEASE, MILLISECOND, OP, SECOND, affordable, assert_outlives, attempt, comes_free,
     cut_connections, eager, eventually, hold, is_free, is_paused, key, locks, owner, release,
     scaled, unrenewed, watched_locks, with_all,
 };
@@ -159,8 +159,12 @@ async fn soak<F: Fixture>(fixture: F, disturb: impl AsyncFn(&F)) {
         assert!(ended.is_ok(), "not all workers end");
         history.assert_sound();
         holds += history.holds().len();
-        for (client, _) in &clients {
+        for (client, locks) in &mut clients {
             client.forget_calls();
+            // At a high latency, few attempts end within the default timeout of this ttl.
+            if grown.len() >= LAPS {
+                *locks = locks.clone().with_op_timeout(OP);
+            }
         }
         drop(history);
         grown.push(resident().saturating_sub(before));

@@ -21,18 +21,16 @@ use super::force::{force, operator};
 use super::waiting::{assert_order, patient, record, start_waiter};
 use super::{
     ANSWER, BOUND, HOLD, LEASE, MILLISECOND, SHORT, affordable, answered, assert_lasts, eventually,
-    hold, is_free, key, labelled, locks, owner, refused, release, renew, renewed, take,
+    hold, is_free, key, labelled, locks, owner, refused, release, renew, renewed, rounds, take,
 };
 use crate::fixture::Fixture;
 
 /// Any number of readers hold the lock together. A writer gets it only after the last of them, and
 /// no reader gets it while a writer holds it.
 pub async fn readers_hold_it_together_and_never_with_a_writer<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
     let readers = [owner(), owner(), owner()];
     for reader in &readers {
         read(&a, &key, reader, HOLD).await;
@@ -59,7 +57,7 @@ pub async fn concurrent_readers_and_writers_do_not_meet<F: Fixture>(fixture: F) 
     for _ in 0..16 {
         clients.push(Arc::new(fixture.client().await));
     }
-    for round in 0..affordable(&fixture, 24) {
+    for round in rounds(affordable(&fixture, 24)) {
         let (key, mut attempts) = (key(&fixture, "k"), JoinSet::new());
         for (place, client) in clients.iter().enumerate() {
             let is_writer = (place + round) % 4 == 0;
@@ -117,11 +115,9 @@ pub async fn each_reader_has_its_own_ttl<F: Fixture>(fixture: F) {
 /// A release removes one reader, and the lock is free after the last one. An owner that does not
 /// hold the lock, or has released it, can neither renew nor release anything.
 pub async fn a_release_ends_one_reader<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
     let (first, last, asked) = (owner(), owner(), Moment::now());
     read(&a, &key, &first, HOLD).await;
     read(&a, &key, &last, HOLD).await;
@@ -236,11 +232,9 @@ pub async fn readers_that_wait_get_the_lock_together<F: Fixture>(fixture: F) {
 /// A ticket moves one reader to another client, and works once. The other readers keep the lock,
 /// and more can come.
 pub async fn a_ticket_moves_one_reader<F: Fixture>(fixture: F) {
-    let (a, b, oracle) = (
-        locks(&fixture).await.with_op_timeout(ANSWER),
-        locks(&fixture).await.with_op_timeout(ANSWER),
-        fixture.client().await,
-    );
+    let a = locks(&fixture).await.with_op_timeout(ANSWER);
+    let b = locks(&fixture).await.with_op_timeout(ANSWER);
+    let oracle = fixture.client().await;
     let (key, before, after) = (key(&fixture, "k"), owner(), owner());
     read(&oracle, &key, &before, HOLD).await;
     let guard = hold(&renewed(&fixture, &a, &key).shared()).await;

@@ -106,6 +106,19 @@ pub(crate) fn is_enough(start: Moment) -> bool {
     is_out_of_time(start, case_timeout() / 3)
 }
 
+/// The numbers of `planned` rounds. Each counts as progress, and [`is_enough`] may end them early.
+pub(crate) fn rounds(planned: usize) -> impl Iterator<Item = usize> {
+    let start = Moment::now();
+    (0..planned).take_while(move |&done| {
+        report_progress();
+        let is_over = is_enough(start);
+        if is_over {
+            skip_if_incomplete(done, planned);
+        }
+        !is_over
+    })
+}
+
 /// Marks the case as skipped if [`is_enough`] has ended it early. Call it after all assertions.
 pub(crate) fn skip_if_incomplete(done: usize, planned: usize) {
     if done < planned {

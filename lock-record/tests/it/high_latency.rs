@@ -1,0 +1,91 @@
+//! The conformance suite passes a correct store with the highest latency that the kit allows.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use lock_core::{ForceRelease, LockKey};
+use lock_record::RecordBackend;
+use lock_testkit::{Ability, Fixture, Gap};
+
+use crate::sim::{Config, MS, Sim, USUAL};
+
+/// With `FULL`, the store has a clock and a watch. Otherwise it only reads and swaps.
+struct SlowRecords<const FULL: bool>(Sim);
+
+impl<const FULL: bool> Fixture for SlowRecords<FULL> {
+    type Backend = RecordBackend<Sim>;
+    const PAUSED: bool = true;
+    const RECORD_STORE: bool = true;
+    const RESOLUTION: Duration = Duration::from_millis(if FULL { 2000 } else { 500 });
+    const ALSO: &[Ability] = &[
+        Ability::Shared,
+        Ability::Counted,
+        Ability::Mending,
+        Ability::EachHolder,
+        Ability::PastLoss,
+    ];
+    const GAPS: &[Gap] = {
+        let all: &[Gap] = &[
+            Gap::Clock,
+            Gap::Wakeups,
+            Gap::SurvivesRestart,
+            Gap::CutConnections,
+            Gap::Processes,
+        ];
+        if FULL { all.split_at(2).1 } else { all }
+    };
+
+    async fn start() -> Self {
+        let config = Config {
+            latency: 300 * MS,
+            jitter: 0.0,
+            has_clock: FULL,
+            has_certain_rejections: true,
+            has_watch: FULL,
+            ..USUAL
+        };
+        Self(Sim::new(config, 1))
+    }
+
+    async fn client(&self) -> RecordBackend<Sim> {
+        self.0.backend(0).with_margin(Duration::ZERO)
+    }
+
+    async fn evict(&self, key: &LockKey) -> bool {
+        self.0.state().records.remove(key.as_str());
+        true
+    }
+
+    async fn obstruct(&self, key: &LockKey) -> bool {
+        self.0.put(key.as_str(), "no lock");
+        true
+    }
+
+    async fn restart(&self) -> bool {
+        self.0.state().records.clear();
+        true
+    }
+
+    async fn stop(&self) -> bool {
+        self.0.state().is_stopped = true;
+        true
+    }
+
+    async fn stall(&self, stalled: bool) -> bool {
+        self.0.state().is_stalled = stalled;
+        true
+    }
+
+    async fn operator(&self) -> Option<Arc<dyn ForceRelease>> {
+        Some(Arc::new(self.client().await))
+    }
+}
+
+mod with_clock_and_watch {
+    lock_testkit::conformance!(super::SlowRecords<true>);
+    lock_testkit::extended_conformance!(super::SlowRecords<true>);
+}
+
+mod with_swaps_only {
+    lock_testkit::conformance!(super::SlowRecords<false>);
+}
