@@ -101,12 +101,10 @@ pub async fn a_store_that_is_down_is_a_failure_and_never_busy<F: Fixture>(fixtur
 /// Neither a response nor a client ever prints an owner, because its text is enough to release the
 /// lock.
 pub async fn no_owner_is_ever_printed<F: Fixture>(fixture: F) {
-    let (client, key, holder, other) = (
-        fixture.client().await,
-        key(&fixture, "k"),
-        labelled("me"),
-        owner(),
-    );
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = labelled("me");
+    let other = owner();
     let granted = attempt(&client, &key, &holder, HOLD).await;
     let busy = attempt(&client, &key, &other, HOLD).await;
     let found = client.inspect(&key).await;

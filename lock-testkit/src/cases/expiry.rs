@@ -26,12 +26,10 @@ const DRIFT: Duration = Duration::from_millis(302);
 
 /// An entry that is not renewed expires, and the next client gets the key.
 pub async fn an_entry_ends_by_itself<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     take(&fixture, &a, &key, &holder, SHORT).await;
     sleep(SHORT).await;
     eventually("the entry expires", async || is_free(&b, &key).await).await;
@@ -214,11 +212,9 @@ pub async fn a_ttl_counts_from_the_attempt_that_was_granted<F: Fixture>(fixture:
 /// The lock of a holder that is gone becomes free when its ttl expires: not before, and not much
 /// later.
 pub async fn a_lock_whose_holder_is_gone_comes_free_after_its_ttl<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        locks(&fixture).await,
-        locks(&fixture).await,
-        key(&fixture, "k"),
-    );
+    let a = locks(&fixture).await;
+    let b = locks(&fixture).await;
+    let key = key(&fixture, "k");
     let (took, asked) = {
         let (lock, asked) = (brief(&a, &key), Moment::now());
         // As if the holder's process had ended.

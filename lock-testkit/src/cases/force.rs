@@ -76,11 +76,9 @@ pub async fn force_on_a_free_lock_reports_no_holder<F: Fixture>(fixture: F) {
 /// The token that is reserved is greater than all earlier ones and smaller than all later ones. A
 /// resource that has seen it rejects the old holder.
 pub async fn tokens_rise_across_force<F: Fixture>(fixture: F) {
-    let (operator, client, key) = (
-        operator(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let operator = operator(&fixture).await;
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
     let mut newest = None;
     for tokens in [1, 7, 1] {
         let me = owner();
@@ -120,11 +118,9 @@ pub async fn a_holder_loses_its_lock_at_the_next_renewal_after_force<F: Fixture>
 
 /// Taking a lock by force wakes its waiters, like a release.
 pub async fn force_wakes_all_waiters<F: Fixture>(fixture: F) {
-    let (operator, client, key) = (
-        operator(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let operator = operator(&fixture).await;
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
     let mut all = [
         subscribe(&client, &key).await,
         subscribe(&fixture.client().await, &key).await,
@@ -172,11 +168,9 @@ pub async fn force_takes_one_lock_and_no_other<F: Fixture>(fixture: F) {
 
 /// A key that holds something else is a conflict for an operator too, and is not changed.
 pub async fn force_does_not_delete_a_value_that_is_not_a_lock<F: Fixture>(fixture: F) {
-    let (operator, client, key) = (
-        operator(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let operator = operator(&fixture).await;
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
     obstruct(&fixture, &key).await;
     for _ in 0..2 {
         let error = operator.force_release(&key).await;

@@ -15,11 +15,9 @@ use crate::fixture::Fixture;
 /// A hand-over replaces the old owner with the new one, with a greater token. The old owner cannot
 /// hand the lock over again.
 pub async fn a_hand_over_replaces_the_owner_once<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
     let (old, new) = (owner(), labelled("new"));
     let before = take(&fixture, &a, &key, &old, HOLD).await;
     let asked = Moment::now();
@@ -85,11 +83,9 @@ pub async fn a_repeated_hand_over_answers_the_same_grant<F: Fixture>(fixture: F)
 
 /// A ticket takes a held lock to another client, with a greater fencing token, and works once.
 pub async fn a_ticket_works_once<F: Fixture>(fixture: F) {
-    let (a, b, oracle) = (
-        locks(&fixture).await.with_op_timeout(ANSWER),
-        locks(&fixture).await.with_op_timeout(ANSWER),
-        fixture.client().await,
-    );
+    let a = locks(&fixture).await.with_op_timeout(ANSWER);
+    let b = locks(&fixture).await.with_op_timeout(ANSWER);
+    let oracle = fixture.client().await;
     let key = key(&fixture, "k");
     let guard = hold(&renewed(&fixture, &a, &key)).await;
     let before = guard.fencing_token();

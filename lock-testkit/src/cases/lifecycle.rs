@@ -29,12 +29,10 @@ use crate::leak::LeakCheck;
 /// A copy asks for as many fencing tokens as the first, perhaps for none, so a store need not
 /// remember how many it gave. A copy that arrives after the entry expired is a new attempt.
 pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fixture>(fixture: F) {
-    let (a, b, key, owner) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let owner = owner();
     let asked = Moment::now();
     let request = |ttl| AcquireRequest::new(&key, &owner, ttl).with_tokens(5);
     let grant = a.try_acquire(request(HOLD)).await;
@@ -116,12 +114,10 @@ pub async fn a_busy_answer_names_the_holder<F: Fixture>(fixture: F) {
 /// An inspection returns the same holder as a busy response, or nothing for a free key, and changes
 /// nothing.
 pub async fn an_inspection_returns_the_holder_and_changes_nothing<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        labelled("me"),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = labelled("me");
     assert!(is_free(&b, &key).await);
     let asked = Moment::now();
     take(&fixture, &a, &key, &holder, HOLD).await;
@@ -141,12 +137,10 @@ pub async fn an_inspection_returns_the_holder_and_changes_nothing<F: Fixture>(fi
 /// Capabilities are the same for every client and every time, and there are wake-ups exactly if
 /// they are declared.
 pub async fn capabilities_never_change_and_match_the_behaviour<F: Fixture>(fixture: F) {
-    let (a, b, key, owner) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let owner = owner();
     let declared = a.capabilities();
     let grant = take(&fixture, &a, &key, &owner, HOLD).await;
     assert_eq!(grant.fencing.is_some(), declared.fencing, "fencing");
@@ -193,12 +187,10 @@ pub async fn first_calls_of_many_clients_are_answered<F: Fixture>(fixture: F) {
 
 /// After a call is dropped at any await point, the client and the key are still usable.
 pub async fn a_dropped_call_leaves_the_store_usable<F: Fixture>(fixture: F) {
-    let (a, b, key, me) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let me = owner();
     // A dropped attempt may be applied after the release. Its entry then expires with its ttl.
     let free_again = async |_: usize| {
         eventually("the key is usable again", async || {
@@ -224,11 +216,9 @@ pub async fn a_dropped_call_leaves_the_store_usable<F: Fixture>(fixture: F) {
 /// `status` returns the holder and the remaining time, or nothing for a free lock, and changes
 /// nothing.
 pub async fn a_status_tells_who_holds_the_lock<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        locks(&fixture).await.with_label("a"),
-        locks(&fixture).await.with_op_timeout(ANSWER),
-        key(&fixture, "k"),
-    );
+    let a = locks(&fixture).await.with_label("a");
+    let b = locks(&fixture).await.with_op_timeout(ANSWER);
+    let key = key(&fixture, "k");
     let status = async || {
         let status = b.lock(key.name()).status().await;
         status.expect("a status request gets a response")

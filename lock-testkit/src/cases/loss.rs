@@ -53,11 +53,9 @@ pub async fn a_lock_that_was_taken_over_is_lost_and_left_alone<F: Fixture>(fixtu
 
 /// If its entry was deleted, a holder reports the loss, and does not recreate the entry.
 pub async fn a_lock_that_was_deleted_is_lost_and_not_brought_back<F: Fixture>(fixture: F) {
-    let (locks, oracle, key) = (
-        locks(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let locks = locks(&fixture).await;
+    let oracle = fixture.client().await;
+    let key = key(&fixture, "k");
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
     evict(&fixture, &key).await;
     assert_eq!(loss(&guard).await, LossReason::Absent);
@@ -73,11 +71,9 @@ pub async fn a_lock_that_was_deleted_is_lost_and_not_brought_back<F: Fixture>(fi
 /// If its entry expired early, for example because the store's clock was set ahead, a holder
 /// reports the loss.
 pub async fn a_lock_that_ended_early_is_lost<F: Fixture>(fixture: F) {
-    let (locks, oracle, key) = (
-        locks(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let locks = locks(&fixture).await;
+    let oracle = fixture.client().await;
+    let key = key(&fixture, "k");
     let guard = hold(&renewed(&fixture, &locks, &key)).await;
     // A renewal may come first and extend the entry again.
     eventually("the entry expires", async || {

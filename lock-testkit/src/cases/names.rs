@@ -174,10 +174,8 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
 /// A lock with any name can be taken, waited for and released by guards, and no name can inject a
 /// line into a message.
 pub async fn guards_work_for_names_with_unusual_characters<F: Fixture>(fixture: F) {
-    let (a, b) = (
-        locks(&fixture).await.with_label("me"),
-        locks(&fixture).await,
-    );
+    let a = locks(&fixture).await.with_label("me");
+    let b = locks(&fixture).await;
     let (a, b) = (a.with_op_timeout(ANSWER), b.with_op_timeout(ANSWER));
     for odd in ODD {
         let key = key(&fixture, odd);

@@ -51,11 +51,9 @@ pub async fn a_subscription_outlives_cut_connections<F: Fixture>(fixture: F) {
 
 /// A waiter gets the lock when it is released, although its connections were cut.
 pub async fn a_waiter_outlives_cut_connections<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        locks(&fixture).await,
-        locks(&fixture).await,
-        key(&fixture, "k"),
-    );
+    let a = locks(&fixture).await;
+    let b = locks(&fixture).await;
+    let key = key(&fixture, "k");
     let guard = hold(&unrenewed(&a, &key)).await;
     let waiter = unrenewed(&b, &key);
     let waiter = Handle::current().spawn(async move { waiter.acquire().await });

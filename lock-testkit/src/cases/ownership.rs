@@ -13,12 +13,10 @@ use crate::fixture::Fixture;
 
 /// After a release, the key is immediately free for all clients.
 pub async fn a_release_frees_the_key<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     assert_eq!(
         release(&a, &key, &holder).await,
         Ownership::Absent,
@@ -36,12 +34,10 @@ pub async fn a_release_frees_the_key<F: Fixture>(fixture: F) {
 
 /// A second release finds no entry, or another owner's, which it leaves alone.
 pub async fn releasing_twice_is_harmless<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     take(&fixture, &a, &key, &holder, HOLD).await;
     assert_eq!(release(&a, &key, &holder).await, Ownership::Held);
     assert_eq!(release(&a, &key, &holder).await, Ownership::Absent);
@@ -55,12 +51,10 @@ pub async fn releasing_twice_is_harmless<F: Fixture>(fixture: F) {
 
 /// A release by another owner changes nothing.
 pub async fn a_stranger_cannot_release<F: Fixture>(fixture: F) {
-    let (a, b, key, holder) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-        owner(),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = owner();
     let asked = Moment::now();
     take(&fixture, &a, &key, &holder, HOLD).await;
     assert_eq!(release(&b, &key, &owner()).await, Ownership::Taken);
@@ -70,11 +64,9 @@ pub async fn a_stranger_cannot_release<F: Fixture>(fixture: F) {
 
 /// Owners with similar texts or the same label are different owners.
 pub async fn the_whole_owner_is_compared<F: Fixture>(fixture: F) {
-    let (client, key, holder) = (
-        fixture.client().await,
-        key(&fixture, "k"),
-        labelled("web-1"),
-    );
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
+    let holder = labelled("web-1");
     take(&fixture, &client, &key, &holder, HOLD).await;
     let token = &holder.expose()[..32];
     let others = [

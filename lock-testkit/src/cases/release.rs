@@ -15,11 +15,9 @@ use crate::gap::Gap;
 /// A released lock is immediately free for all clients, and the release reports that it was held
 /// until then.
 pub async fn a_release_frees_the_lock_and_says_so<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        locks(&fixture).await,
-        locks(&fixture).await,
-        key(&fixture, "k"),
-    );
+    let a = locks(&fixture).await;
+    let b = locks(&fixture).await;
+    let key = key(&fixture, "k");
     for locks in [&a, &b, &a] {
         let guard = unrenewed(locks, &key).try_acquire().await;
         let guard = guard.expect("a lock that was released is free");

@@ -103,11 +103,9 @@ pub async fn renewing_after_an_eviction_does_not_resurrect<F: Fixture>(fixture: 
 
 /// A late renewal changes neither the owner nor the expiry time of the next holder's entry.
 pub async fn renewing_after_a_takeover_leaves_the_new_holder_alone<F: Fixture>(fixture: F) {
-    let (a, b, key) = (
-        fixture.client().await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let a = fixture.client().await;
+    let b = fixture.client().await;
+    let key = key(&fixture, "k");
     let (late, next) = (owner(), owner());
     take_and_let_end(&fixture, &a, &key, &late).await;
     let asked = Moment::now();
@@ -312,11 +310,9 @@ pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) 
 ///
 /// Only a client that may resend requests cannot extend a guard that it has shortened.
 pub async fn a_guard_is_prolonged_and_shortened_and_never_free<F: Fixture>(fixture: F) {
-    let (locks, oracle, key) = (
-        locks(&fixture).await,
-        fixture.client().await,
-        key(&fixture, "k"),
-    );
+    let locks = locks(&fixture).await;
+    let oracle = fixture.client().await;
+    let key = key(&fixture, "k");
     let guard = hold(&unrenewed(&locks, &key)).await;
     let is_over = AtomicBool::new(false);
     let try_to_get_it = async {
