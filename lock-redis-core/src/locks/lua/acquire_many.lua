@@ -5,15 +5,23 @@
 -- counters, then their wait queues if waiters are served in order. ARGV: ttl (ms), how long a
 -- counter is kept (ms), owner of each lock. Returns the token of all grants, and a letter for each
 -- lock: granted, ? if its entry may remain, - if nothing was changed and acquire.lua must answer.
-local letters, count, now = {}, #ARGV - 2, nil
-local has_queues = KEYS[2 * count + 1] and not no_queues(2 * count + 1)
-for i = 1, count do
-  local lock, queue = KEYS[i], has_queues and KEYS[2 * count + i]
-  local taken, token = take_free(lock, KEYS[count + i], queue, ARGV[i + 2], ARGV[1], ARGV[2], now)
+local ttl, keep = ARGV[1], ARGV[2]
+local size = #ARGV - 2
+local first_queue = 2 * size + 1
+
+local has_queues = KEYS[first_queue] and not no_queues(first_queue)
+local letters = {}
+local now
+for i = 1, size do
+  local lock, fence, owner = KEYS[i], KEYS[size + i], ARGV[i + 2]
+  local queue = has_queues and KEYS[2 * size + i]
+  local set_reply, token = take_free(lock, fence, queue, owner, ttl, keep, now)
   if token then
-    now, letters[i] = token, 'g'
+    now = token
+    letters[i] = 'g'
   else
-    letters[i] = taken and taken.ok and redis.pcall('DEL', lock) ~= 1 and '?' or '-'
+    local may_remain = set_reply and set_reply.ok and redis.pcall('DEL', lock) ~= 1
+    letters[i] = may_remain and '?' or '-'
   end
 end
 return 'granted ' .. (now or 0) .. ' ' .. table.concat(letters)

@@ -7,7 +7,8 @@
 -- Returns `details NOW HOLDERS WAITERS ITEM..`: the time (us) or 0, how many further holders there
 -- are, and how many further waiters, or -1 if the queue is not known. An item is a reply busy with
 -- the holder's limit behind it, or `waiter LIMIT ARRIVAL`.
-local lock, queue = KEYS[1], KEYS[3]
+local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
+local may_read_clock = ARGV[1] == 'clock'
 
 -- The server does nothing else while it looks at the holders and waiters.
 local MAX_LISTED = 1000
@@ -28,7 +29,7 @@ local function each_waiter()
 end
 
 local function details()
-  local held, reply = busy(lock, KEYS[2]), {'details', 0, 0, -1}
+  local held, reply = busy(lock, fence), {'details', 0, 0, -1}
   if held[1] == 'busy' then
     local holders, is_set = each_holder(lock, held, MAX_LISTED)
     reply[3] = held[5] + 1 - #holders
@@ -40,7 +41,7 @@ local function details()
     return held
   end
   -- The holders are known also without the right to the clock or to the queue.
-  if ARGV[1] == 'clock' then
+  if may_read_clock then
     local ok, _, us = pcall(clock)
     if ok then reply[2] = math.floor(us) end
   end

@@ -4,16 +4,19 @@
 -- Takes a lock from its holders, for operators. KEYS: lock, fencing counter. ARGV: wake channel,
 -- 'PUBLISH', 'SPUBLISH' or '', how long the counter is kept (ms, see reserve), 'unless data' or ''.
 -- Returns busy with the holder, and with a token above the holder's.
+local lock, fence = KEYS[1], KEYS[2]
+local wake, publish, keep = ARGV[1], ARGV[2], ARGV[3]
+local spares_data = ARGV[4] == 'unless data'
 
 local function force()
-  local reply = busy(KEYS[1], KEYS[2])
+  local reply = busy(lock, fence)
   if reply[1] ~= 'busy' then return reply end
-  local found = ARGV[4] == 'unless data' and data(KEYS[1])
+  local found = spares_data and data(lock)
   if found then return {'conflict', found} end
-  local reserved = reserve(KEYS[2], 1, ARGV[3])
+  local reserved = reserve(fence, 1, keep)
   if reserved[1] ~= 'granted' then return reserved end
-  call('DEL', KEYS[1])
-  if ARGV[2] ~= '' then redis.pcall(ARGV[2], ARGV[1], '') end
+  call('DEL', lock)
+  if publish ~= '' then redis.pcall(publish, wake, '') end
   reply[4] = reserved[2]
   return reply
 end

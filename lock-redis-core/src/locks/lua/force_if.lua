@@ -6,16 +6,22 @@
 --
 -- Returns absent; busy if no holder matches; or `forced OTHERS TOKEN BUSY..` with the number of
 -- the remaining holders, the reserved token or 0, and a reply busy for each former holder.
-local lock, label, token = KEYS[1], ARGV[5], ARGV[6]
+local lock, fence = KEYS[1], KEYS[2]
+local wake, publish, keep = ARGV[1], ARGV[2], ARGV[3]
+local spares_data = ARGV[4] == 'unless data'
+local label, token = ARGV[5], ARGV[6]
+
+-- An owner begins with this many random hex digits.
+local ID_LENGTH = 32
 
 local function has_label(owner)
-  return owner:sub(33) == label and not owner:sub(1, 32):find('[^0-9a-f]')
+  return owner:sub(ID_LENGTH + 1) == label and not owner:sub(1, ID_LENGTH):find('[^0-9a-f]')
 end
 
 local function force_if()
-  local held = busy(lock, KEYS[2])
+  local held = busy(lock, fence)
   if held[1] ~= 'busy' then return held end
-  local found = ARGV[4] == 'unless data' and data(lock)
+  local found = spares_data and data(lock)
   if found then return {'conflict', found} end
   -- 0 says that the token is not known.
   if token ~= '' and (held[4] == 0 or string.format('%.0f', held[4]) ~= token) then return held end
@@ -30,7 +36,7 @@ local function force_if()
   if #reply == 3 then return held end
 
   if reply[2] == 0 then
-    local reserved = reserve(KEYS[2], 1, ARGV[3])
+    local reserved = reserve(fence, 1, keep)
     if reserved[1] ~= 'granted' then return reserved end
     reply[3] = reserved[2]
     call('DEL', lock)
@@ -40,7 +46,7 @@ local function force_if()
     for i = 4, #reply do call('ZREM', lock, reply[i][2], '#' .. reply[i][2]) end
     expire_with_last(lock)
   end
-  if ARGV[2] ~= '' then redis.pcall(ARGV[2], ARGV[1], '') end
+  if publish ~= '' then redis.pcall(publish, wake, '') end
   return reply
 end
 

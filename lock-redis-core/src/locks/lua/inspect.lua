@@ -2,4 +2,6 @@
 -- Sets: nothing.
 --
 -- Returns the holder of a lock. Reads only. KEYS: lock, fencing counter.
-return answer(busy, KEYS[1], KEYS[2])
+local lock, fence = KEYS[1], KEYS[2]
+
+return answer(busy, lock, fence)

@@ -4,31 +4,33 @@
 -- Renews entries, and never creates one. KEYS: locks, then perhaps their fencing counters. ARGV:
 -- how long a counter outlasts its lock (ms), or '' without counters; the owner of each lock; then
 -- the terms, once for all locks or for each: ttl (ms), '1' to shorten too.
-local size = ARGV[1] == '' and #KEYS or #KEYS / 2
+local counter_margin = ARGV[1]
+local size = counter_margin == '' and #KEYS or #KEYS / 2
 local is_uniform = #ARGV == size + 3
 
 local function renew(i)
   local lock, fence = KEYS[i], KEYS[size + i]
   local terms = size + 2 * (is_uniform and 1 or i)
-  local owner, ttl, exactly = ARGV[i + 1], ARGV[terms], ARGV[terms + 1]
+  local owner, ttl = ARGV[i + 1], ARGV[terms]
+  local may_shorten = ARGV[terms + 1] == '1'
   local state, kind, ends = ownership(lock, owner)
   if state ~= 'held' then return kind and {state, kind} or state end
   if ends then
     local renewed = clock() + 1 + ttl
-    if exactly == '1' or ends < renewed then
+    if may_shorten or ends < renewed then
       -- Removes nothing. A full server refuses ZADD, unless the script has sent a write before.
       call('ZREM', lock, '')
       call('ZADD', lock, 'XX', string.format('%.0f', renewed), owner)
       expire_with_last(lock)
     end
   -- An entry without an expiry (PTTL -1, after a PERSIST) gets one again.
-  elseif exactly == '1' or call('PTTL', lock) - ttl < 0 then
+  elseif may_shorten or call('PTTL', lock) - ttl < 0 then
     call('PEXPIRE', lock, ttl)
   end
-  -- Not each time, because replicas and the log get each change.
+  -- Each change goes to the replicas and the log, so a tenth of the margin may pass first.
   local left = fence and redis.pcall('PTTL', fence)
-  if type(left) == 'number' and left >= 0 and left < ttl + 0.9 * ARGV[1] then
-    redis.pcall('PEXPIRE', fence, ttl + ARGV[1])
+  if type(left) == 'number' and left >= 0 and left < ttl + 0.9 * counter_margin then
+    redis.pcall('PEXPIRE', fence, ttl + counter_margin)
   end
   return state
 end
