@@ -1,7 +1,7 @@
--- Reads: MARK, RECHECK, admit, answer, arrival, busy, call, check, clock, count, expire_with_last,
---   fence, from, keep, keep_queue, last_token, least, limit, lock, look, made, max_silence,
---   may_queue, me, nonce, owner, ownership, park_for, publish, queue, reserve, taken, tokens, ttl,
---   wake.
+-- Reads: MARK, RECHECK, SLOT_SCORE, WOKEN, admit, answer, arrival, busy, call, check, clock, count,
+--   expire_with_last, fence, from, keep, keep_queue, last_token, least, limit, lock, look, made,
+--   max_silence, may_queue, me, nonce, owner, ownership, park_for, publish, queue, reserve, taken,
+--   tokens, ttl, wake.
 -- Sets: arrival, count, least, made, queue, taken.
 --
 -- Takes a lock in all cases that acquire_free.lua has left open, or queues the waiter.
@@ -37,7 +37,7 @@ end
 local function is_woken()
   if limit == 1 or me == '' then return false end
   local ends = redis.pcall('ZSCORE', queue, '!' .. me)
-  return (tonumber(ends) or 0) % 1 ~= 0
+  return (tonumber(ends) or 0) % 1 == WOKEN
 end
 
 -- Takes the lock if it has room for the caller and for all waiters before it.
@@ -105,12 +105,12 @@ end
 
 -- Parks the attempt if its waiter was called, or withdraws a parked one: see parked.lua.
 local function park(ms)
-  local slot = redis.pcall('ZRANGEBYSCORE', queue, '-1', '-1')[1]
+  local slot = redis.pcall('ZRANGEBYSCORE', queue, SLOT_SCORE, SLOT_SCORE)[1]
   if not slot or slot:match('^%?(%S+)') ~= me then return end
   call('ZREM', queue, slot)
   if slot ~= '?' .. me or nonce == '' or keep == '' then return end
   local terms = string.format(' %.0f %s %s %d %s ', ms + park_for, ttl, keep, tokens, nonce)
-  return redis.pcall('ZADD', queue, '-1', slot .. terms .. owner) == 1
+  return redis.pcall('ZADD', queue, SLOT_SCORE, slot .. terms .. owner) == 1
 end
 
 -- The answer to a waiter. With a place it enters the queue. Without one it learns its arrival, and

@@ -1,4 +1,4 @@
--- Reads: take_free.
+-- Reads: MIN_ARRIVAL, take_free.
 -- Sets: made, taken.
 --
 -- Takes an exclusive lock with one token, if no other waiter is before the caller. For everything
@@ -14,7 +14,7 @@ if is_usual and ARGV[3] ~= '' and not ARGV[11] then
   local queue, me = KEYS[3], ARGV[8] or ''
   -- As in admit. Without a queue that works, there is no order.
   local first = queue and me ~= ''
-    and redis.pcall('ZRANGEBYSCORE', queue, '1e15', '+inf', 'LIMIT', '0', '1')[1]
+    and redis.pcall('ZRANGEBYSCORE', queue, MIN_ARRIVAL, '+inf', 'LIMIT', '0', '1')[1]
   if not first or first == me then
     local token
     taken, token = take_free(KEYS[1], KEYS[2], me == '' and queue, ARGV[1], ARGV[2], ARGV[3])

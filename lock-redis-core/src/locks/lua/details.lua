@@ -1,4 +1,4 @@
--- Reads: answer, busy, call, clock, each_holder, refusal.
+-- Reads: MIN_ARRIVAL, answer, busy, call, clock, each_holder, refusal.
 -- Sets: nothing.
 --
 -- Returns the holders and the waiters of a lock. Reads only. KEYS: lock, fencing counter, and
@@ -17,7 +17,8 @@ local MAX_LISTED = 1000
 local function each_waiter()
   if refusal('ZRANGEBYSCORE', queue, 0, 0) then return end
   local ms, waiters = clock(), {}
-  local found = call('ZRANGEBYSCORE', queue, '1e15', '+inf', 'WITHSCORES', 'LIMIT', 0, MAX_LISTED)
+  local found =
+    call('ZRANGEBYSCORE', queue, MIN_ARRIVAL, '+inf', 'WITHSCORES', 'LIMIT', 0, MAX_LISTED)
   for i = 1, #found, 2 do
     local limit = tonumber(found[i]:match('^(%d+):'))
     if limit and tonumber(call('ZSCORE', queue, '!' .. found[i]) or 0) > ms then

@@ -1,4 +1,4 @@
--- Reads: publish.
+-- Reads: MIN_ARRIVAL, SLOT_SCORE, publish.
 -- Sets: pass_on.
 --
 -- Parked attempts, with which one round trip lies between two exclusive holders.
@@ -36,13 +36,13 @@ end
 
 -- Steps 3 and 1 for a lock that was released. Returns whether it has granted the lock.
 local function pass_on(lock, queue, fence, wake, us)
-  local slot = redis.call('ZRANGEBYSCORE', queue, '-1', '-1')[1]
+  local slot = redis.call('ZRANGEBYSCORE', queue, SLOT_SCORE, SLOT_SCORE)[1]
   if slot then redis.call('ZREM', queue, slot) end
-  local waiters = redis.call('ZRANGEBYSCORE', queue, '1e15', '+inf', 'LIMIT', '0', '2')
+  local waiters = redis.call('ZRANGEBYSCORE', queue, MIN_ARRIVAL, '+inf', 'LIMIT', '0', '2')
   if not (fence and waiters[1] and waiters[1]:find('^1:')) then return end
   local is_granted = slot and grant(lock, queue, fence, wake, us, slot, waiters[1])
   if waiters[2] and (tell(wake, waiters[2], 'next') or 0) > 0 then
-    redis.call('ZADD', queue, '-1', '?' .. waiters[2])
+    redis.call('ZADD', queue, SLOT_SCORE, '?' .. waiters[2])
   end
   return is_granted
 end

@@ -1,4 +1,4 @@
--- Reads: nothing.
+-- Reads: LONGEST_OWNER, MAX_TOKEN, OWNER_RANGE_END, TOKEN_DIGITS.
 -- Sets: MARK, UNLIMITED, answer, answer_each, busy, call, clock, expire_with_last, is_shared,
 --   last_token, ownership, refusal, reserve, step.
 --
@@ -27,9 +27,6 @@
 --   #OWNER    how many holders this owner accepts: 2 to UNLIMITED
 --   OWNER     the end of this owner's entry (ms), which is above UNLIMITED
 local MARK, UNLIMITED = '#fencelock', 1000000000
-
--- 32 hex digits, a colon and a label of at most 128 bytes.
-local LONGEST_OWNER = 161
 
 -- The command that is running. Servers before 7.2 do not say which one they refuse.
 local step = 'a script'
@@ -112,9 +109,8 @@ end
 -- Compares the whole value, but fetches no more of it than an owner may have.
 local function ownership(key, owner)
   step = 'GETRANGE'
-  -- '161' is LONGEST_OWNER. Most numbers are text, because formatting one costs the server as much
-  -- as some commands do.
-  local value = redis.pcall('GETRANGE', key, '0', #owner > LONGEST_OWNER and #owner or '161')
+  local range_end = #owner > LONGEST_OWNER and #owner or OWNER_RANGE_END
+  local value = redis.pcall('GETRANGE', key, '0', range_end)
   if value == owner and #owner > 0 then return 'held' end
   if type(value) == 'string' and #value > 0 then return 'taken', nil, nil, value end
   local kind = call('TYPE', key).ok
@@ -137,10 +133,9 @@ local function last_token(fence)
     if text.err:find('^WRONGTYPE') then return nil, 'a ' .. call('TYPE', fence).ok end
     error(text.err, 0)
   end
-  local last = #text <= 16 and text:find('^%d+$') and tonumber(text)
+  local last = #text <= TOKEN_DIGITS and text:find('^%d+$') and tonumber(text)
   if not last then return nil, 'text that is no number' end
-  -- 2^53 - 1: Lua cannot tell greater integers apart.
-  if last > 9007199254740991 then return nil, 'a number beyond 2^53' end
+  if last > MAX_TOKEN then return nil, 'a number beyond 2^53' end
   return last
 end
 
@@ -152,8 +147,8 @@ end
 local function reserve(fence, tokens, keep)
   local last, problem = last_token(fence)
   if not last then return {'counter', problem} end
-  -- 2^53 - 64: the numbers of a block from there on would not be exact.
-  if last >= 9007199254740928 then return {'counter', 'a number beyond 2^53 - 64'} end
+  local LARGEST_BLOCK = 64
+  if last > MAX_TOKEN - LARGEST_BLOCK then return {'counter', 'a number beyond 2^53 - 64'} end
   if keep == '' then
     local newest = last + tokens
     call('SET', fence, string.format('%.0f', newest))
@@ -177,7 +172,7 @@ local function busy(key, fence, head)
   local ok, last = pcall(last_token, fence)
   last = ok and last or 0
   if kind == 'string' then
-    head = head or call('GETRANGE', key, '0', '161')
+    head = head or call('GETRANGE', key, '0', OWNER_RANGE_END)
     if #head > LONGEST_OWNER then head = '' end
     return {'busy', head, call('PTTL', key), last, 0}
   end

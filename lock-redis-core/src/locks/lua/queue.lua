@@ -1,20 +1,19 @@
--- Reads: nothing.
--- Sets: RECHECK, admit, count, keep_queue, least, looks.
+-- Reads: MIN_ARRIVAL, WOKEN.
+-- Sets: admit, count, keep_queue, least, looks.
 --
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
 -- set with two members for each waiter, and expires with the last waiter.
 --
 --   member                 score
---   LIMIT:CLIENT.NUMBER    the waiter's arrival (us), which is above 1e15
+--   LIMIT:CLIENT.NUMBER    the waiter's arrival (us), which is above MIN_ARRIVAL
 --   !LIMIT:CLIENT.NUMBER   the time until which it counts as alive (ms), plus WOKEN if it was woken
 --   window                 once for the queue: a time (ms), see serve.lua
---   ?WAITER ..             once for the queue: -1, see parked.lua
+--   ?WAITER ..             once for the queue: SLOT_SCORE, see parked.lua
 --
 -- All leading waiters for which the lock has room are woken together. Their room is kept until they
 -- take it or count as dead. A waiter tries again after RECHECK at the latest, and each attempt says
 -- how long it counts as alive. A waiter that was removed gets its place back with its next attempt,
 -- which has its arrival.
-local RECHECK, WOKEN = 1000, 0.5 -- ms
 
 -- How many holders that have ended and how many waiters this run still looks at, because the server
 -- does nothing else meanwhile.
@@ -42,7 +41,7 @@ local function admit(queue, publish, wake, ms, delay, me, arrival)
     i = i + 1
     if not waiters[i] then
       -- Each call returns twice as many as the one before.
-      waiters, i = call('ZRANGEBYSCORE', queue, '1e15', arrival or '+inf',
+      waiters, i = call('ZRANGEBYSCORE', queue, MIN_ARRIVAL, arrival or '+inf',
         'LIMIT', tostring(admitted), tostring(admitted + 1)), 1
     end
     local waiter = waiters[i]
@@ -55,7 +54,7 @@ local function admit(queue, publish, wake, ms, delay, me, arrival)
     local its_limit, client, number = waiter:match('^(%d+):([^.]*)%.(%d+)$')
     local ends = tonumber(its_limit and call('ZSCORE', queue, alive) or 0)
     local fits = ends > ms and holders < math.min(limit, tonumber(its_limit))
-    local is_woken = fits and ends % 1 ~= 0
+    local is_woken = fits and ends % 1 == WOKEN
     if ends > ms and not is_woken then
       local message = number .. ' ' .. (fits and delay or 'ping')
       local heard = redis.pcall(publish, wake .. ':' .. client, message)

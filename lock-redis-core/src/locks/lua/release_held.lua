@@ -1,4 +1,4 @@
--- Reads: nothing.
+-- Reads: LONGEST_OWNER, OWNER_RANGE_END.
 -- Sets: awaited, leaver, others, publish, size.
 --
 -- Releases the locks that their owners hold alone, which is the most common case. It comes before
@@ -19,9 +19,8 @@ for i = 1, size do
   -- A queue without waiters has at most one member: see serve.lua. An error counts as none.
   local waiting = queue and try('ZCARD', queue) or 0
   local has_waiters = waiting ~= 0 and type(waiting) == 'number' and waiting > 1
-  -- 161: see LONGEST_OWNER.
-  if #owner > 0 and #owner <= 161 and not leaver
-    and try('GETRANGE', lock, '0', '161') == owner and try('DEL', lock) == 1 then
+  if #owner > 0 and #owner <= LONGEST_OWNER and not leaver
+    and try('GETRANGE', lock, '0', OWNER_RANGE_END) == owner and try('DEL', lock) == 1 then
     if has_waiters then
       awaited = awaited or {}
       awaited[#awaited + 1] = i

@@ -1,4 +1,4 @@
--- Reads: no_queues.
+-- Reads: LONGEST_OWNER, OWNER_RANGE_END, no_queues.
 -- Sets: nothing.
 --
 -- Releases a batch of locks with one DEL, if each owner holds its lock alone and no lock has a wait
@@ -10,9 +10,9 @@ if ARGV[5] then
   local is_usual, seen = not KEYS[size + 1] or no_queues(size + 1), {}
   for i = 1, size do
     local lock, owner = KEYS[i], ARGV[2 * i - 1]
-    -- 161: see LONGEST_OWNER. Of two releases of one lock, only the first finds it held.
-    is_usual = is_usual and not seen[lock] and #owner > 0 and #owner <= 161
-      and try('GETRANGE', lock, '0', '161') == owner
+    -- Of two releases of one lock, only the first finds it held.
+    is_usual = is_usual and not seen[lock] and #owner > 0 and #owner <= LONGEST_OWNER
+      and try('GETRANGE', lock, '0', OWNER_RANGE_END) == owner
     seen[lock] = true
   end
   if is_usual and type(try('DEL', (table.unpack or unpack)(KEYS, 1, size))) == 'number' then

@@ -1,9 +1,8 @@
--- Reads: nothing.
+-- Reads: TOKEN_DIGITS.
 -- Sets: take_free.
 --
 -- Takes a lock that is free and has no waiters, which is the most common case. It comes before the
--- other functions are defined, because a script costs what it runs. For the same reason it uses no
--- variables around it, and its numbers are text: the server formats others again for each command.
+-- other functions are defined, because a script costs what it runs.
 --
 -- `keep`: see reserve. `now`: the server's time in microseconds, as text, if it is known. Returns
 -- the reply to SET, nil if that was not sent; and the token if the lock was taken, which is `now`.
@@ -19,15 +18,15 @@ local function take_free(lock, fence, queue, owner, ttl, keep, now)
     if not time[2] then return taken end
     now = time[1] .. time[2]
     -- The microseconds have up to 6 digits. Some servers return numbers in place of text.
-    if #now < 16 then now = time[1] .. string.sub('000000', #now - 9) .. time[2] end
+    if #now < TOKEN_DIGITS then now = time[1] .. string.rep('0', TOKEN_DIGITS - #now) .. time[2] end
   end
   -- One command reads and writes the counter. INCR and INCRBY cost the server no less.
   local last = try('SET', fence, now, 'PX', keep, 'GET')
   -- Both have 16 digits from 2001 to 2286, so they compare like numbers.
-  if not last or #last == 16 and last < now then return taken, now end
+  if not last or #last == TOKEN_DIGITS and last < now then return taken, now end
   -- An unusual counter, or an error that changed nothing. See reserve for one ahead of the clock.
   if type(last) == 'string' then
-    local ahead = #last == 16 and (tonumber(last) or now) - now or 0
+    local ahead = #last == TOKEN_DIGITS and (tonumber(last) or now) - now or 0
     try('SET', fence, last, 'PX', string.format('%.0f', keep + ahead / 1000))
   end
   return taken

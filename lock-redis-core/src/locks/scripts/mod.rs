@@ -63,44 +63,44 @@ macro_rules! part {
 // The most common case comes before the prelude, because only the code that runs costs server time.
 scripts! {
     /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
-    ACQUIRE: "take_free", "acquire_free", "prelude", "queue", "holders", "acquire_arguments",
-    "rights", "acquire";
+    ACQUIRE: "constants", "take_free", "acquire_free", "prelude", "queue", "holders",
+    "acquire_arguments", "rights", "acquire";
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then optionally their
     /// wait queues.
     ///
     /// ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
+    ACQUIRE_MANY: "constants", "no_queues", "take_free", "acquire_many";
 
     /// KEYS: locks, at most [`MAX_RENEWALS`], then optionally their fencing counters.
     ///
     /// ARGV: how long a counter outlives its lock (ms), or empty without counters; the owner of
     /// each lock; then, once for all locks or for each: ttl (ms), and `1` to allow shortening.
-    RENEW: "prelude", "renew";
+    RENEW: "constants", "prelude", "renew";
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then optionally their wait queues, then optionally
     /// the fencing counter of a single lock.
     ///
     /// ARGV: the owner and wake channel of each lock; then [`PUBLISH`] or empty; then optionally a
     /// waiter that leaves the queue.
-    RELEASE: "no_queues", "release_many", "release_held", "queue", "parked", "serve",
+    RELEASE: "constants", "no_queues", "release_many", "release_held", "queue", "parked", "serve",
     "prelude", "holders", "release";
 
     /// KEYS: lock, fencing counter. ARGV: owner.
-    SETTLE: "prelude", "settle";
+    SETTLE: "constants", "prelude", "settle";
 
     /// KEYS: lock, fencing counter.
-    INSPECT: "prelude", "inspect";
+    INSPECT: "constants", "prelude", "inspect";
 
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
     /// counter is kept (ms) or nothing, `unless data` or nothing.
-    FORCE: "prelude", "data", "force";
+    FORCE: "constants", "prelude", "data", "force";
 
     /// As `FORCE`, with two more arguments: a colon and a label or nothing, a token or nothing.
-    FORCE_IF: "prelude", "data", "each_holder", "force_if";
+    FORCE_IF: "constants", "prelude", "data", "each_holder", "force_if";
 
     /// KEYS: lock, fencing counter, optionally the wait queue. ARGV: `clock` or nothing.
-    DETAILS: "prelude", "each_holder", "details";
+    DETAILS: "constants", "prelude", "each_holder", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "role";
@@ -109,7 +109,7 @@ scripts! {
     PROBE: "probe";
 
     /// No keys, no arguments.
-    EVICTION: "prelude", "eviction";
+    EVICTION: "constants", "prelude", "eviction";
     PERSISTENCE: "persistence";
 }
 
