@@ -1,8 +1,8 @@
--- Reads: MARK, RECHECK, SLOT_SCORE, WOKEN, admit, answer, arrival, busy, call, check, clock, count,
---   expire_with_last, fence, from, keep, keep_queue, last_token, least, limit, lock, look, made,
---   max_silence, may_queue, me, nonce, owner, ownership, park_for, publish, queue, reserve, taken,
---   tokens, ttl, wake.
--- Sets: arrival, count, least, made, queue, taken.
+-- Reads: MARK, RECHECK, SLOT_SCORE, WOKEN, admit, answer, arrival, busy, call, check_permissions,
+--   checks_permissions, clock, count_holders, early_set_reply, expire_with_last, fence, keep,
+--   keep_queue, last_token, limit, lock, may_queue, owner, ownership, predecessor, publish, queue,
+--   reserve, tokens, ttl, wait_terms, waiter.
+-- Sets: nothing.
 --
 -- Takes a lock in all cases that acquire_free.lua has left open, or queues the waiter.
 --
@@ -10,8 +10,21 @@
 -- the entry is deleted again. No other client sees it meanwhile, because a script runs alone.
 -- Scripts do not roll back, so every error after the SET must reach the DEL at the end.
 
+local limit = tonumber(limit)
+-- The holders of a shared lock have the same token.
+local tokens = limit == 1 and tonumber(tokens) or 1
+local wake = fence:sub(1, -#'fence' - 1) .. 'wake'
+local is_unordered = checks_permissions and queue and not may_queue(wake)
+local queue = not is_unordered and queue
+
+-- The reply to the last SET NX: see acquire_free.lua.
+local set_reply = early_set_reply
+-- Whether this run has written an entry, and whether other holders have entries in the same key.
+local has_entry = set_reply and set_reply.ok
+local shares_key = false
+
 local function leave_queue()
-  if me ~= '' then redis.pcall('ZREM', queue, me, '!' .. me) end
+  if waiter ~= '' then redis.pcall('ZREM', queue, waiter, '!' .. waiter) end
 end
 
 -- Adds an entry to a shared lock. `ends`: when it ends (ms). Then the key needs another expiry.
@@ -21,8 +34,8 @@ local function add_entry(ends, its_limit)
 end
 
 -- The token of the present holders, or a new one.
-local function token_of_period()
-  if count == 0 then return reserve(fence, tokens, keep) end
+local function token_of_period(other_holders)
+  if other_holders == 0 then return reserve(fence, tokens, keep) end
   local last, problem = last_token(fence)
   if not last then return {'counter', problem} end
   if last == 0 then return reserve(fence, tokens, keep) end
@@ -35,8 +48,8 @@ end
 -- Whether the caller is a reader or a semaphore's waiter for which the queue keeps room. It need
 -- not look at the waiters before it then, which would take long in a crowd.
 local function is_woken()
-  if limit == 1 or me == '' then return false end
-  local ends = redis.pcall('ZSCORE', queue, '!' .. me)
+  if limit == 1 or waiter == '' then return false end
+  local ends = redis.pcall('ZSCORE', queue, '!' .. waiter)
   return (tonumber(ends) or 0) % 1 == WOKEN
 end
 
@@ -44,52 +57,51 @@ end
 local function take(ms)
   -- An earlier copy of the request got the lock.
   if limit ~= 1 and ownership(lock, owner) == 'held' then return end
-  look(lock, ms)
-  if count >= math.min(limit, least) then return end
+  local holders, their_limit = count_holders(lock, ms)
+  if holders >= math.min(limit, their_limit) then return end
   local must_look = queue and not is_woken()
   if must_look then
     -- Without a queue that works, there is no order.
     local before = arrival ~= '' and arrival or nil
-    local ok, holders, lowest = pcall(admit, queue, publish, wake, ms, '0', me, before)
-    if ok and holders >= math.min(limit, lowest) then return end
+    local ok, admitted, admitted_limit =
+      pcall(admit, queue, publish, wake, holders, their_limit, ms, '0', waiter, before)
+    if ok and admitted >= math.min(limit, admitted_limit) then return end
   end
   if limit == 1 then
-    taken = redis.pcall('SET', lock, owner, 'NX', 'PX', ttl)
-    made = taken and taken.ok
-    if made then leave_queue() end
-    return made and reserve(fence, tokens, keep)
+    set_reply = redis.pcall('SET', lock, owner, 'NX', 'PX', ttl)
+    has_entry = set_reply and set_reply.ok
+    if has_entry then leave_queue() end
+    return has_entry and reserve(fence, tokens, keep)
   end
-  local reply = token_of_period()
+  local reply = token_of_period(holders)
   if reply[1] ~= 'granted' then return reply end
-  made = true
+  has_entry = true
+  shares_key = holders > 0
   add_entry(ms + 1 + ttl, limit)
   expire_with_last(lock)
   leave_queue()
   if must_look and arrival ~= '' then
     -- No release has woken this waiter, so the waiters behind it may not know of the room either.
-    count, least = count + 1, math.min(limit, least)
-    pcall(admit, queue, publish, wake, ms, '0')
+    pcall(admit, queue, publish, wake, holders + 1, math.min(limit, their_limit), ms, '0')
   end
   return reply
 end
 
--- Makes owner the successor of `from`.
+-- Replaces the predecessor's entry with one for the owner.
 local function take_over()
-  local state, _, ends = ownership(lock, from)
+  local state, _, ends = ownership(lock, predecessor)
   if state ~= 'held' then return end
   if not ends then
     local reply = reserve(fence, tokens, keep)
     if reply[1] == 'granted' then call('SET', lock, owner, 'PX', ttl) end
     return reply
   end
-  local ms, its_limit = clock(), call('ZSCORE', lock, '#' .. from)
-  look(lock, ms)
-  count = count - 1
-  local reply = token_of_period()
+  local ms, its_limit = clock(), call('ZSCORE', lock, '#' .. predecessor)
+  local reply = token_of_period(count_holders(lock, ms) - 1)
   if reply[1] == 'granted' then
     -- In this order, because adding can fail.
     add_entry(ms + 1 + ttl, its_limit)
-    call('ZREM', lock, from, '#' .. from)
+    call('ZREM', lock, predecessor, '#' .. predecessor)
     expire_with_last(lock)
   end
   return reply
@@ -104,11 +116,11 @@ local function recheck(state, head, ms)
 end
 
 -- Parks the attempt if its waiter was called, or withdraws a parked one: see parked.lua.
-local function park(ms)
+local function park(ms, park_for, nonce)
   local slot = redis.pcall('ZRANGEBYSCORE', queue, SLOT_SCORE, SLOT_SCORE)[1]
-  if not slot or slot:match('^%?(%S+)') ~= me then return end
+  if not slot or slot:match('^%?(%S+)') ~= waiter then return end
   call('ZREM', queue, slot)
-  if slot ~= '?' .. me or nonce == '' or keep == '' then return end
+  if slot ~= '?' .. waiter or nonce == '' or keep == '' then return end
   local terms = string.format(' %.0f %s %s %d %s ', ms + park_for, ttl, keep, tokens, nonce)
   return redis.pcall('ZADD', queue, SLOT_SCORE, slot .. terms .. owner) == 1
 end
@@ -120,28 +132,30 @@ local function wait(state, head)
   local reply = state == 'absent' and {'busy', '', -1, 0, 0} or busy(lock, fence, head)
   if not queue or reply[1] ~= 'busy' then return reply end
   local ms, us = clock()
-  if arrival == '' then arrival = string.format('%.0f', us) end
-  if me ~= '' then
+  local arrival = arrival ~= '' and arrival or string.format('%.0f', us)
+  if waiter ~= '' then
+    local max_silence, park_for, nonce = wait_terms:match('^(%d+) ?(%d*) ?(%d*)')
+    max_silence = tonumber(max_silence)
     -- While a lock is held for long, nothing else removes the waiters that die.
     for _, dead in ipairs(redis.pcall('ZRANGEBYSCORE', queue, '0', ms, 'LIMIT', '0', '10')) do
       redis.pcall('ZREM', queue, dead, dead:sub(2))
     end
-    local entered = redis.pcall('ZADD', queue, arrival, me, ms + max_silence, '!' .. me)
+    local entered = redis.pcall('ZADD', queue, arrival, waiter, ms + max_silence, '!' .. waiter)
     if type(entered) ~= 'number' then arrival = '' end
     pcall(keep_queue, queue, max_silence)
-    if limit == 1 and park(ms) then return {'parked'} end
+    if limit == 1 and park(ms, park_for, nonce) then return {'parked'} end
   end
   reply[6], reply[7] = math.floor(recheck(state, head, ms)), arrival
   return reply
 end
 
 local function acquire()
-  if ARGV[11] then check() end
-  if from == '' and taken == nil then
+  if checks_permissions then check_permissions(wake) end
+  if predecessor == '' and set_reply == nil then
     -- Without a clock there are neither queues nor shared locks.
     local reply = take((queue or limit ~= 1) and clock() or 0)
     if reply then return reply end
-  elseif made then
+  elseif has_entry then
     return reserve(fence, tokens, keep)
   end
 
@@ -162,20 +176,17 @@ local function acquire()
   end
   if state == 'conflict' then return {'conflict', kind} end
   if state == 'absent' then
-    if taken then return {'failed', 'SET', taken.err} end
-    if from ~= '' then return {'absent'} end
+    if set_reply then return {'failed', 'SET', set_reply.err} end
+    if predecessor ~= '' then return {'absent'} end
   end
-  return from ~= '' and take_over() or wait(state, head)
+  return predecessor ~= '' and take_over() or wait(state, head)
 end
 
-local unordered = ARGV[11] and queue and not may_queue()
-if unordered then queue = nil end
 local reply = answer(acquire)
-if made and reply[1] ~= 'granted' then
-  -- `count`: how many others hold a shared lock.
-  local undone = count and count > 0 and redis.pcall('ZREM', lock, owner, '#' .. owner)
+if has_entry and reply[1] ~= 'granted' then
+  local undone = shares_key and redis.pcall('ZREM', lock, owner, '#' .. owner)
     or redis.pcall('DEL', lock)
   if type(undone) == 'table' then reply = {'left', 'DEL', undone.err} end
 end
-if unordered then return {'unordered', reply} end
+if is_unordered then return {'unordered', reply} end
 return reply

@@ -1,33 +1,45 @@
 -- Reads: nothing.
--- Sets: arrival, fence, from, keep, limit, lock, max_silence, me, nonce, owner, park_for, publish,
---   queue, tokens, ttl, wake.
+-- Sets: FIRST_COMMAND, arrival, checks_permissions, fence, is_usual, keep, limit, lock, owner,
+--   predecessor, publish, queue, tokens, ttl, wait_terms, waiter.
 --
--- Names the keys and arguments of an attempt.
+-- The start of the script for an attempt. The server defines a script's functions again in each
+-- run, so the common cases return before the functions for the others are defined:
 --
--- KEYS: lock, fencing counter, and the wait queue if waiters are served in order.
+--   acquire_free.lua   a usual attempt, the lock is free, and no waiter is ahead -> granted
+--   acquire.lua        checks the permissions if the client asks for it, and then:
+--     reserve          acquire_free.lua wrote the entry, but got no token        -> granted
+--     take             the lock has room for the caller and all waiters ahead    -> granted
+--     ownership        an earlier copy of the request got the lock               -> granted
+--     take_over        the predecessor holds the lock                            -> granted
+--     wait             otherwise                                                 -> busy, parked
 --
---   ARGV    value
---   1       owner
---   2       ttl (ms)
---   3       how long the counter is kept (ms), or '': see reserve
---   4       'PUBLISH', 'SPUBLISH' or ''
---   5       number of tokens
---   6       owner to take over from, or ''
---   7       how many may hold the lock together
---   8, 9    waiter and its arrival, or '': see queue.lua
---   10      how long the waiter counts as alive (ms). Perhaps with spaces between them: how long
---           the attempt may be parked (ms), and its nonce. See parked.lua
---   11..    other commands that the user needs: see rights.lua
---
--- An exclusive lock with one token and without a place in the queue needs only the first four.
-local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
-local owner, ttl, keep, publish = ARGV[1], ARGV[2], ARGV[3], ARGV[4]
-local tokens, from, limit = tonumber(ARGV[5] or 1), ARGV[6] or '', tonumber(ARGV[7] or 1)
-local me, arrival = ARGV[8] or '', ARGV[9] or ''
-local max_silence, park_for, nonce = (ARGV[10] or '0'):match('^(%d+) ?(%d*) ?(%d*)')
-max_silence = tonumber(max_silence)
--- The name of the counter ends with `fence`.
-local wake = fence:sub(1, -6) .. 'wake'
+-- prelude.lua lists all replies, including the errors.
 
--- The holders of a shared lock have the same token.
-if limit ~= 1 then tokens = 1 end
+-- The lock, its fencing counter, and its wait queue if waiters are served in order.
+local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
+
+local owner = ARGV[1]
+local ttl = ARGV[2] -- ms
+-- How long the counter is kept (ms), or '' if the script may not read the clock: see reserve.
+local keep = ARGV[3]
+-- 'PUBLISH', 'SPUBLISH', or '' without wake-ups.
+local publish = ARGV[4]
+
+-- A client omits the other arguments if all have their default values.
+local tokens = ARGV[5] or '1'
+-- The owner that hands the lock over.
+local predecessor = ARGV[6] or ''
+-- How many owners may hold the lock together.
+local limit = ARGV[7] or '1'
+-- The caller's name in the queue, and its arrival if it knows that already: see queue.lua.
+local waiter = ARGV[8] or ''
+local arrival = ARGV[9] or ''
+-- `MAX_SILENCE` or `MAX_SILENCE PARK_FOR NONCE`: how long the waiter counts as alive (ms), how long
+-- the attempt may be parked (ms), and the number that identifies it. See parked.lua.
+local wait_terms = ARGV[10]
+-- The remaining arguments are commands that the user must be allowed to run: see rights.lua.
+local FIRST_COMMAND = 11
+local checks_permissions = ARGV[FIRST_COMMAND] ~= nil
+
+local is_usual = limit == '1' and tokens == '1' and predecessor == '' and keep ~= ''
+  and not checks_permissions

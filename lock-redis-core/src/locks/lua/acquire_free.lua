@@ -1,27 +1,24 @@
--- Reads: MIN_ARRIVAL, take_free.
--- Sets: made, taken.
+-- Reads: MIN_ARRIVAL, fence, is_usual, keep, lock, owner, queue, take_free, ttl, waiter.
+-- Sets: early_set_reply.
 --
--- Takes an exclusive lock with one token, if no other waiter is before the caller. For everything
--- else, a permission check, an unusual counter or one without a clock, acquire.lua behind this in
--- the same script returns the answer. KEYS and ARGV: see acquire_arguments.lua.
+-- Grants a usual attempt if the lock is free and no other waiter is ahead of the caller.
 
--- The reply to SET, nil if acquire.lua still has to try; and whether the entry was made.
-local taken, made
+-- The reply to SET NX: a table with `ok` if the entry was written, a table with `err`, or false if
+-- the key exists. It is nil if acquire.lua still has to try.
+local early_set_reply
 
--- One token, no owner to take over from, and one holder. These arguments can be missing.
-local is_usual = not ARGV[5] or ARGV[5] == '1' and ARGV[6] == '' and ARGV[7] == '1'
-if is_usual and ARGV[3] ~= '' and not ARGV[11] then
-  local queue, me = KEYS[3], ARGV[8] or ''
+if is_usual then
+  local has_place = waiter ~= ''
   -- As in admit. Without a queue that works, there is no order.
-  local first = queue and me ~= ''
+  local first_waiter = queue and has_place
     and redis.pcall('ZRANGEBYSCORE', queue, MIN_ARRIVAL, '+inf', 'LIMIT', '0', '1')[1]
-  if not first or first == me then
-    local token
-    taken, token = take_free(KEYS[1], KEYS[2], me == '' and queue, ARGV[1], ARGV[2], ARGV[3])
-    made = taken and taken.ok
-    if made and first then redis.pcall('ZREM', queue, me, '!' .. me) end
+  if not first_waiter or first_waiter == waiter then
+    -- A caller without a place is behind all waiters, so its queue must be empty.
+    local set_reply, token = take_free(lock, fence, not has_place and queue, owner, ttl, keep)
+    local has_entry = set_reply and set_reply.ok
+    if has_entry and first_waiter then redis.pcall('ZREM', queue, waiter, '!' .. waiter) end
     if token then return 'granted ' .. token end
-    -- acquire.lua removes the entries of a shared lock that have ended, and tries again.
-    if me ~= '' and not made then taken = nil end
+    -- For a waiter, acquire.lua removes the expired entries of a shared lock, and tries again.
+    if has_entry or not has_place then early_set_reply = set_reply end
   end
 end

@@ -1,24 +1,23 @@
--- Reads: UNLIMITED, call, count, is_shared, looks.
--- Sets: count, least, look, looks.
+-- Reads: UNLIMITED, call, is_shared, scan_budget.
+-- Sets: count_holders, scan_budget.
 --
--- Reads `count` and `least` of a lock, and removes the entries of a shared lock that have ended. If
--- there are too many, the limits of some still count, until the next run removes them.
-local function look(key, ms)
-  count, least = 1, 1
+-- Returns the number of holders of a lock, and the smallest of their limits. Removes the expired
+-- entries of a shared lock. If there are too many, the limits of some still count, until the next
+-- run removes them.
+local function count_holders(key, ms)
   local kind = call('TYPE', key).ok
-  if kind == 'none' then
-    count, least = 0, UNLIMITED
-  elseif kind == 'zset' and is_shared(key) then
-    local ended = call('ZRANGEBYSCORE', key, UNLIMITED + 1, ms, 'LIMIT', 0, looks)
-    looks = looks - #ended
-    for _, owner in ipairs(ended) do
-      call('ZREM', key, owner, '#' .. owner)
-    end
-    count, least = call('ZCOUNT', key, ms + 1, '+inf'), UNLIMITED
-    if count == 0 then
-      call('DEL', key)
-    else
-      least = tonumber(call('ZRANGE', key, 1, 1, 'WITHSCORES')[2])
-    end
+  if kind == 'none' then return 0, UNLIMITED end
+  if kind ~= 'zset' or not is_shared(key) then return 1, 1 end
+  local expired = call('ZRANGEBYSCORE', key, UNLIMITED + 1, ms, 'LIMIT', 0, scan_budget)
+  scan_budget = scan_budget - #expired
+  for _, owner in ipairs(expired) do
+    call('ZREM', key, owner, '#' .. owner)
   end
+  local holders = call('ZCOUNT', key, ms + 1, '+inf')
+  if holders == 0 then
+    call('DEL', key)
+    return 0, UNLIMITED
+  end
+  -- The member after MARK has the smallest limit.
+  return holders, tonumber(call('ZRANGE', key, 1, 1, 'WITHSCORES')[2])
 end

@@ -1,6 +1,6 @@
 -- Reads: LONGEST_OWNER, MAX_TOKEN, OWNER_RANGE_END, TOKEN_DIGITS.
--- Sets: MARK, UNLIMITED, answer, answer_each, busy, call, clock, expire_with_last, is_shared,
---   last_token, ownership, refusal, reserve, step.
+-- Sets: MARK, UNLIMITED, answer, answer_each, busy, call, clock, current_command, expire_with_last,
+--   is_shared, last_token, ownership, refusal, reserve.
 --
 -- Functions that most scripts use.
 --
@@ -29,10 +29,10 @@
 local MARK, UNLIMITED = '#fencelock', 1000000000
 
 -- The command that is running. Servers before 7.2 do not say which one they refuse.
-local step = 'a script'
+local current_command = 'a script'
 
 local function call(command, ...)
-  step = command
+  current_command = command
   return redis.call(command, ...)
 end
 
@@ -41,7 +41,7 @@ end
 local function answer(body, ...)
   local ok, reply = pcall(body, ...)
   if ok then return reply end
-  return {'failed', step, type(reply) == 'table' and reply.err or tostring(reply)}
+  return {'failed', current_command, type(reply) == 'table' and reply.err or tostring(reply)}
 end
 
 -- Runs `each` for the numbers of several locks. It returns held, absent, taken, or another reply.
@@ -108,7 +108,7 @@ end
 --   conflict, and the type of the value
 -- Compares the whole value, but fetches no more of it than an owner may have.
 local function ownership(key, owner)
-  step = 'GETRANGE'
+  current_command = 'GETRANGE'
   local range_end = #owner > LONGEST_OWNER and #owner or OWNER_RANGE_END
   local value = redis.pcall('GETRANGE', key, '0', range_end)
   if value == owner and #owner > 0 then return 'held' end
@@ -118,7 +118,7 @@ local function ownership(key, owner)
   if kind == 'zset' then return shared_ownership(key, owner) end
   if kind ~= 'string' then return 'conflict', kind end
   if type(value) == 'table' then
-    step = 'GETRANGE'
+    current_command = 'GETRANGE'
     error(value.err, 0)
   end
   return 'taken', nil, nil, value
@@ -126,7 +126,7 @@ end
 
 -- The last fencing token, 0 if none is known, nil and the reason if the counter cannot count.
 local function last_token(fence)
-  step = 'GET'
+  current_command = 'GET'
   local text = redis.pcall('GET', fence)
   if not text then return 0 end
   if type(text) == 'table' then

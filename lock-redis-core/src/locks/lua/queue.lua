@@ -1,5 +1,5 @@
 -- Reads: MIN_ARRIVAL, WOKEN.
--- Sets: admit, count, keep_queue, least, looks.
+-- Sets: admit, keep_queue, scan_budget.
 --
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
 -- set with two members for each waiter, and expires with the last waiter.
@@ -17,10 +17,7 @@
 
 -- How many holders that have ended and how many waiters this run still looks at, because the server
 -- does nothing else meanwhile.
-local looks = 1000
-
--- Of a lock: the number of holders, and the smallest of their limits. See holders.lua.
-local count, least
+local scan_budget = 1000
 
 -- Keeps the queue for at least `time` (ms).
 local function keep_queue(queue, time)
@@ -28,15 +25,17 @@ local function keep_queue(queue, time)
 end
 
 -- Wakes the leading waiters for which the lock has room, and removes those that are dead or do not
--- listen. They send their attempts after `delay` (ms, as text). An attempt passes the waiter `me`
--- and its arrival, so that only the waiters before it count.
+-- listen. The lock has `holders`, whose smallest limit is `limit`. The waiters send their attempts
+-- after `delay` (ms, as text). An attempt passes its own waiter as `caller`, and its arrival, so
+-- that only the waiters ahead of it count.
 --
--- Returns `count` and `least` as they will be when the woken waiters hold the lock; `least` is 0 if
--- a waiter does not fit. The third result is whether a waiter is alive.
-local function admit(queue, publish, wake, ms, delay, me, arrival)
+-- Returns `holders` and `limit` as they will be when the woken waiters hold the lock; `limit` is 0
+-- if a waiter does not fit. The third result is whether a waiter is alive.
+local function admit(queue, publish, wake, holders, limit, ms, delay, caller, arrival)
   -- Not that of prelude.lua, which a release defines later.
   local call = redis.call
-  local holders, limit, admitted, waiters, i = count, least, 0, {}, 0
+  local admitted = 0
+  local waiters, i = {}, 0
   while true do
     i = i + 1
     if not waiters[i] then
@@ -45,10 +44,10 @@ local function admit(queue, publish, wake, ms, delay, me, arrival)
         'LIMIT', tostring(admitted), tostring(admitted + 1)), 1
     end
     local waiter = waiters[i]
-    if not waiter or waiter == me then return holders, limit, admitted > 0 end
+    if not waiter or waiter == caller then return holders, limit, admitted > 0 end
     -- The further waiters may be alive.
-    if looks <= 0 then return holders, 0, admitted > 0 end
-    looks = looks - 1
+    if scan_budget <= 0 then return holders, 0, admitted > 0 end
+    scan_budget = scan_budget - 1
 
     local alive = '!' .. waiter
     local its_limit, client, number = waiter:match('^(%d+):([^.]*)%.(%d+)$')

@@ -1,26 +1,19 @@
--- Reads: answer_each, call, clock, expire_with_last, least, leaver, look, others, ownership,
---   publish, serve, size.
+-- Reads: answer_each, call, clock, count_holders, expire_with_last, leaving_waiter, ownership,
+--   publish, serve, size, unreleased.
 -- Sets: nothing.
 --
--- Releases locks, and wakes the next waiter of each. KEYS: locks, then their wait queues if waiters
--- are served in order. ARGV: two for each lock, owner or '' and wake channel; then 'PUBLISH',
--- 'SPUBLISH' or '', and perhaps a waiter that leaves the queue of the first lock. An error of a
--- wake-up does not matter, because waiters also try again by themselves.
--- A single lock can have its fencing counter as the third key, for parked.lua.
---
--- In the same script, release_held.lua and serve.lua run before this, and have returned already if
--- that was enough. The functions that this file calls are in the files before it.
+-- Releases the locks that release_held.lua has left, and wakes the next waiters of each.
 
 -- Removes the waiter that leaves, and wakes the next ones. Returns whether there is one.
 local function leave_and_serve(lock, queue, wake, released)
   local ms = clock()
-  if leaver then call('ZREM', queue, leaver, '!' .. leaver) end
-  look(lock, ms)
-  return least == 1 or serve(queue, wake, released, ms)
+  if leaving_waiter then call('ZREM', queue, leaving_waiter, '!' .. leaving_waiter) end
+  local holders, limit = count_holders(lock, ms)
+  return limit == 1 or serve(queue, wake, holders, limit, released, ms)
 end
 
 local function release(i)
-  if others[i] == nil then return 'held' end
+  if unreleased[i] == nil then return 'held' end
   local lock, queue, owner, wake = KEYS[i], KEYS[size + i], ARGV[2 * i - 1], ARGV[2 * i]
   local state, kind, ends = ownership(lock, owner)
   if state == 'held' then
@@ -32,9 +25,9 @@ local function release(i)
     end
   end
   local served = false
-  if others[i] and state ~= 'conflict' then
-    local ok, next = pcall(leave_and_serve, lock, queue, wake, state == 'held')
-    served = ok and next
+  if unreleased[i] and state ~= 'conflict' then
+    local ok, has_next = pcall(leave_and_serve, lock, queue, wake, state == 'held')
+    served = ok and has_next
   end
   -- Subscriptions outlast their waiters. If each holder of a shared lock woke them all, a crowd of
   -- readers would slow itself down. Where there is a queue, only the last one does.

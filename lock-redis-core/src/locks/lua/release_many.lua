@@ -1,13 +1,13 @@
--- Reads: LONGEST_OWNER, OWNER_RANGE_END, no_queues.
+-- Reads: LONGEST_OWNER, OWNER_RANGE_END, no_queues, publish, size.
 -- Sets: nothing.
 --
 -- Releases a batch of locks with one DEL, if each owner holds its lock alone and no lock has a wait
 -- queue. Otherwise it changes nothing, and release_held.lua behind this in the same script goes on.
--- KEYS and ARGV are described in release.lua.
-if ARGV[5] then
+if size > 1 then
   local KEYS, ARGV, try = KEYS, ARGV, redis.pcall
-  local size, publish = math.floor(#ARGV / 2), ARGV[#ARGV]
-  local is_usual, seen = not KEYS[size + 1] or no_queues(size + 1), {}
+  local first_queue = size + 1
+  local is_usual = not KEYS[first_queue] or no_queues(first_queue)
+  local seen = {}
   for i = 1, size do
     local lock, owner = KEYS[i], ARGV[2 * i - 1]
     -- Of two releases of one lock, only the first finds it held.
@@ -17,7 +17,10 @@ if ARGV[5] then
   end
   if is_usual and type(try('DEL', (table.unpack or unpack)(KEYS, 1, size))) == 'number' then
     if publish ~= '' then
-      for i = 1, size do try(publish, ARGV[2 * i], '') end
+      for i = 1, size do
+        local wake = ARGV[2 * i]
+        try(publish, wake, '')
+      end
     end
     return 'released ' .. string.rep('h', size)
   end

@@ -1,11 +1,12 @@
--- Reads: call, lock, owner, ownership, publish, queue, refusal, ttl, wake.
--- Sets: check, may_queue, step.
+-- Reads: FIRST_COMMAND, call, checks_permissions, lock, owner, ownership, publish, queue, refusal,
+--   ttl.
+-- Sets: check_permissions, current_command, may_queue.
 --
--- Checks the user's rights in the first attempt of a client, which has ARGV[11]. Other attempts
--- skip the definitions, because a function costs the server something each time it is defined. A
--- script of its own would cost a round trip to load it.
-local check, may_queue
-if ARGV[11] then
+-- Checks the user's permissions in the first attempt of a client. Other attempts skip the
+-- definitions, because a function costs the server something each time it is defined. A script of
+-- its own would cost a round trip to load it.
+local check_permissions, may_queue
+if checks_permissions then
   -- A cluster works without these. Before Redis 7 it has none for wake-ups, so waiters try again by
   -- themselves. A server that does not know ASKING never tells a client to send it.
   local OPTIONAL = {SPUBLISH = true, SSUBSCRIBE = true, SUNSUBSCRIBE = true, ASKING = true}
@@ -13,15 +14,15 @@ if ARGV[11] then
   -- Fails if the user may not send a command, or if the server does not have it.
   local function must(what, command, ...)
     local refused = refusal(command, ...)
-    step = command
+    current_command = command
     if refused == 'NOPERM' then error('NOPERM this user has no permissions to ' .. what, 0) end
     if refused and not OPTIONAL[command] then error(refused, 0) end
   end
 
   -- Not all commands that wake-ups need can run in a script.
-  local function check_channel()
+  local function check_channel(wake)
     local on_channel = 'run it on the channel "' .. wake .. '"'
-    for i = 11, #ARGV do
+    for i = FIRST_COMMAND, #ARGV do
       local command = ARGV[i]
       if command:find('PUBLISH$') then
         must(on_channel, command, wake, '')
@@ -37,11 +38,11 @@ if ARGV[11] then
 
   -- Runs the commands of renewals, releases and inspections on the free lock, where they do
   -- nothing. So a missing permission shows now, and not when the lock must be released.
-  function check()
+  function check_permissions(wake)
     local state = ownership(lock, owner)
     -- An earlier copy of the request took the lock, so it passed this check.
     if state == 'held' then return end
-    check_channel()
+    check_channel(wake)
     call('TYPE', lock)
     must('run it', 'PEXPIRE', lock, ttl)
     must('run it', 'DEL', lock)
@@ -64,7 +65,7 @@ if ARGV[11] then
 
   -- Whether the user may use the queue, which older versions do not need. None of these commands
   -- has an effect. Each waiter's channel has a longer name than the one for all.
-  function may_queue()
+  function may_queue(wake)
     return not (is_refused('ZADD', queue, 'XX', 0, '') or is_refused('ZCARD', queue)
       or is_refused('ZRANGEBYSCORE', queue, 0, 0) or is_refused('ZREM', queue, '')
       or is_refused('ZSCORE', queue, '') or is_refused(publish, wake .. ':', ''))

@@ -11,11 +11,11 @@ local function take_free(lock, fence, queue, owner, ttl, keep, now)
   -- A queue without waiters has at most one member: see serve.lua.
   local waiting = queue and try('ZCARD', queue) or 0
   if waiting ~= 0 and waiting ~= 1 then return end
-  local taken = try('SET', lock, owner, 'NX', 'PX', ttl)
-  if not taken or not taken.ok then return taken end
+  local set_reply = try('SET', lock, owner, 'NX', 'PX', ttl)
+  if not set_reply or not set_reply.ok then return set_reply end
   if not now then
     local time = try('TIME')
-    if not time[2] then return taken end
+    if not time[2] then return set_reply end
     now = time[1] .. time[2]
     -- The microseconds have up to 6 digits. Some servers return numbers in place of text.
     if #now < TOKEN_DIGITS then now = time[1] .. string.rep('0', TOKEN_DIGITS - #now) .. time[2] end
@@ -23,11 +23,11 @@ local function take_free(lock, fence, queue, owner, ttl, keep, now)
   -- One command reads and writes the counter. INCR and INCRBY cost the server no less.
   local last = try('SET', fence, now, 'PX', keep, 'GET')
   -- Both have 16 digits from 2001 to 2286, so they compare like numbers.
-  if not last or #last == TOKEN_DIGITS and last < now then return taken, now end
+  if not last or #last == TOKEN_DIGITS and last < now then return set_reply, now end
   -- An unusual counter, or an error that changed nothing. See reserve for one ahead of the clock.
   if type(last) == 'string' then
     local ahead = #last == TOKEN_DIGITS and (tonumber(last) or now) - now or 0
     try('SET', fence, last, 'PX', string.format('%.0f', keep + ahead / 1000))
   end
-  return taken
+  return set_reply
 end

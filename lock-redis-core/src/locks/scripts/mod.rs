@@ -63,8 +63,8 @@ macro_rules! part {
 // The most common case comes before the prelude, because only the code that runs costs server time.
 scripts! {
     /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
-    ACQUIRE: "constants", "take_free", "acquire_free", "prelude", "queue", "holders",
-    "acquire_arguments", "rights", "acquire";
+    ACQUIRE: "constants", "acquire_arguments", "take_free", "acquire_free", "prelude", "queue",
+    "holders", "rights", "acquire";
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then optionally their
     /// wait queues.
@@ -78,13 +78,9 @@ scripts! {
     /// each lock; then, once for all locks or for each: ttl (ms), and `1` to allow shortening.
     RENEW: "constants", "prelude", "renew";
 
-    /// KEYS: locks, at most [`MAX_TOGETHER`], then optionally their wait queues, then optionally
-    /// the fencing counter of a single lock.
-    ///
-    /// ARGV: the owner and wake channel of each lock; then [`PUBLISH`] or empty; then optionally a
-    /// waiter that leaves the queue.
-    RELEASE: "constants", "no_queues", "release_many", "release_held", "queue", "parked", "serve",
-    "prelude", "holders", "release";
+    /// At most [`MAX_TOGETHER`] locks. KEYS and ARGV: see `lua/release_arguments.lua`.
+    RELEASE: "constants", "release_arguments", "no_queues", "release_many", "release_held",
+    "queue", "parked", "serve", "prelude", "holders", "release";
 
     /// KEYS: lock, fencing counter. ARGV: owner.
     SETTLE: "constants", "prelude", "settle";
