@@ -15,6 +15,9 @@
 --
 -- prelude.lua lists all replies, including the errors.
 
+-- Locals are faster than globals.
+local KEYS, ARGV = KEYS, ARGV
+
 -- The lock, its fencing counter, and its wait queue if waiters are served in order.
 local lock, fence, queue = KEYS[1], KEYS[2], KEYS[3]
 

@@ -1,6 +1,6 @@
--- Reads: LONGEST_OWNER, MAX_TOKEN, OWNER_RANGE_END, TOKEN_DIGITS.
--- Sets: MARK, UNLIMITED, answer, answer_each, busy, call, clock, current_command, expire_with_last,
---   is_shared, last_token, ownership, refusal, reserve.
+-- Reads: LONGEST_OWNER, OWNER_RANGE_END.
+-- Sets: MARK, UNLIMITED, answer, answer_each, call, clock, current_command, expire_with_last,
+--   is_shared, ownership, refusal, shared_ownership.
 --
 -- Functions that most scripts use.
 --
@@ -122,65 +122,4 @@ local function ownership(key, owner)
     error(value.err, 0)
   end
   return 'taken', nil, nil, value
-end
-
--- The last fencing token, 0 if none is known, nil and the reason if the counter cannot count.
-local function last_token(fence)
-  current_command = 'GET'
-  local text = redis.pcall('GET', fence)
-  if not text then return 0 end
-  if type(text) == 'table' then
-    if text.err:find('^WRONGTYPE') then return nil, 'a ' .. call('TYPE', fence).ok end
-    error(text.err, 0)
-  end
-  local last = #text <= TOKEN_DIGITS and text:find('^%d+$') and tonumber(text)
-  if not last then return nil, 'text that is no number' end
-  if last > MAX_TOKEN then return nil, 'a number beyond 2^53' end
-  return last
-end
-
--- Reserves a block of tokens, and keeps the counter for so many milliseconds. The tokens are above
--- all earlier ones, and not below the server's clock, so that they also grow after the counter has
--- ended. A counter that is ahead of the clock stays until the clock has passed it. If `keep` is '',
--- there is no clock, and the counter stays for ever. %.0f writes all digits, which tostring does
--- not.
-local function reserve(fence, tokens, keep)
-  local last, problem = last_token(fence)
-  if not last then return {'counter', problem} end
-  local LARGEST_BLOCK = 64
-  if last > MAX_TOKEN - LARGEST_BLOCK then return {'counter', 'a number beyond 2^53 - 64'} end
-  if keep == '' then
-    local newest = last + tokens
-    call('SET', fence, string.format('%.0f', newest))
-    return {'granted', last + 1, newest}
-  end
-  local _, now = clock()
-  local first = math.max(last + 1, now)
-  local newest = first + tokens - 1
-  keep = keep + math.ceil((newest - now) / 1000)
-  call('SET', fence, string.format('%.0f', newest), 'PX', string.format('%.0f', keep))
-  return {'granted', first, newest}
-end
-
--- What other clients may know about the holders of a lock. For a shared lock: about the one that
--- lasts longest, and how many others there are. `head`: the value of an exclusive lock if it is
--- known, as ownership returns it.
-local function busy(key, fence, head)
-  local kind = head and 'string' or call('TYPE', key).ok
-  if kind == 'none' then return {'absent'} end
-  -- A counter that cannot count does not make the lock less busy.
-  local ok, last = pcall(last_token, fence)
-  last = ok and last or 0
-  if kind == 'string' then
-    head = head or call('GETRANGE', key, '0', OWNER_RANGE_END)
-    if #head > LONGEST_OWNER then head = '' end
-    return {'busy', head, call('PTTL', key), last, 0}
-  end
-  local state = kind == 'zset' and shared_ownership(key, '') or 'conflict'
-  if state == 'conflict' then return {'conflict', kind} end
-  if state == 'absent' then return {'absent'} end
-  local ms, longest = clock(), call('ZRANGE', key, -1, -1, 'WITHSCORES')
-  local others = call('ZCOUNT', key, ms + 1, '+inf') - 1
-  -- Dragonfly has Lua 5.4, and returns a float as another type than an integer.
-  return {'busy', longest[1], math.floor(longest[2] - ms - 1), last, others}
 end

@@ -19,6 +19,9 @@
 --   owner   ARGV[2 * i - 1]   '' if only a waiter leaves
 --   wake    ARGV[2 * i]       its wake channel
 
+-- Locals are faster than globals.
+local KEYS, ARGV = KEYS, ARGV
+
 -- The number of locks.
 local size = math.floor((#ARGV - 1) / 2)
 -- 'PUBLISH', 'SPUBLISH', or '' without wake-ups.

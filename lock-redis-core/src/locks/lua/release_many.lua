@@ -4,7 +4,7 @@
 -- Releases a batch of locks with one DEL, if each owner holds its lock alone and no lock has a wait
 -- queue. Otherwise it changes nothing, and release_held.lua behind this in the same script goes on.
 if size > 1 then
-  local KEYS, ARGV, try = KEYS, ARGV, redis.pcall
+  local try = redis.pcall
   local first_queue = size + 1
   local is_usual = not KEYS[first_queue] or no_queues(first_queue)
   local seen = {}

@@ -1,13 +1,16 @@
--- Reads: TOKEN_DIGITS.
+-- Reads: nothing.
 -- Sets: take_free.
 --
 -- Takes a lock that is free and has no waiters, which is the most common case. It comes before the
--- other functions are defined, because a script costs what it runs.
+-- other functions are defined, because a script costs what it runs. For the same reason it uses no
+-- variables around it.
 --
 -- `keep`: see reserve. `now`: the server's time in microseconds, as text, if it is known. Returns
 -- the reply to SET, nil if that was not sent; and the token if the lock was taken, which is `now`.
 local function take_free(lock, fence, queue, owner, ttl, keep, now)
   local try = redis.pcall
+  -- From 2001 to 2286.
+  local TIME_DIGITS = 16
   -- A queue without waiters has at most one member: see serve.lua.
   local waiting = queue and try('ZCARD', queue) or 0
   if waiting ~= 0 and waiting ~= 1 then return end
@@ -18,15 +21,15 @@ local function take_free(lock, fence, queue, owner, ttl, keep, now)
     if not time[2] then return set_reply end
     now = time[1] .. time[2]
     -- The microseconds have up to 6 digits. Some servers return numbers in place of text.
-    if #now < TOKEN_DIGITS then now = time[1] .. string.rep('0', TOKEN_DIGITS - #now) .. time[2] end
+    if #now < TIME_DIGITS then now = time[1] .. string.rep('0', TIME_DIGITS - #now) .. time[2] end
   end
   -- One command reads and writes the counter. INCR and INCRBY cost the server no less.
   local last = try('SET', fence, now, 'PX', keep, 'GET')
-  -- Both have 16 digits from 2001 to 2286, so they compare like numbers.
-  if not last or #last == TOKEN_DIGITS and last < now then return set_reply, now end
+  -- Texts with equally many digits compare like numbers.
+  if not last or #last == TIME_DIGITS and last < now then return set_reply, now end
   -- An unusual counter, or an error that changed nothing. See reserve for one ahead of the clock.
   if type(last) == 'string' then
-    local ahead = #last == TOKEN_DIGITS and (tonumber(last) or now) - now or 0
+    local ahead = #last == TIME_DIGITS and (tonumber(last) or now) - now or 0
     try('SET', fence, last, 'PX', string.format('%.0f', keep + ahead / 1000))
   end
   return set_reply

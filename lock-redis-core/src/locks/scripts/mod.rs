@@ -63,14 +63,14 @@ macro_rules! part {
 // The most common case comes before the prelude, because only the code that runs costs server time.
 scripts! {
     /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
-    ACQUIRE: "constants", "acquire_arguments", "take_free", "acquire_free", "prelude", "queue",
-    "holders", "rights", "acquire";
+    ACQUIRE: "constants", "acquire_arguments", "take_free", "acquire_free", "prelude", "counter",
+    "busy", "queue", "holders", "rights", "acquire";
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then optionally their
     /// wait queues.
     ///
     /// ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY: "constants", "no_queues", "take_free", "acquire_many";
+    ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
 
     /// KEYS: locks, at most [`MAX_RENEWALS`], then optionally their fencing counters.
     ///
@@ -86,17 +86,17 @@ scripts! {
     SETTLE: "constants", "prelude", "settle";
 
     /// KEYS: lock, fencing counter.
-    INSPECT: "constants", "prelude", "inspect";
+    INSPECT: "constants", "prelude", "counter", "busy", "inspect";
 
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
     /// counter is kept (ms) or nothing, `unless data` or nothing.
-    FORCE: "constants", "prelude", "data", "force";
+    FORCE: "constants", "prelude", "counter", "busy", "data", "force";
 
     /// As `FORCE`, with two more arguments: a colon and a label or nothing, a token or nothing.
-    FORCE_IF: "constants", "prelude", "data", "each_holder", "force_if";
+    FORCE_IF: "constants", "prelude", "counter", "busy", "data", "each_holder", "force_if";
 
     /// KEYS: lock, fencing counter, optionally the wait queue. ARGV: `clock` or nothing.
-    DETAILS: "constants", "prelude", "each_holder", "details";
+    DETAILS: "constants", "prelude", "counter", "busy", "each_holder", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "role";

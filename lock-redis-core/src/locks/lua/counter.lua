@@ -1,0 +1,42 @@
+-- Reads: MAX_TOKEN, TOKEN_DIGITS, call, clock.
+-- Sets: current_command, last_token, reserve.
+--
+-- Reads and advances the fencing counter of a lock.
+
+-- The last fencing token, 0 if none is known, nil and the reason if the counter cannot count.
+local function last_token(fence)
+  current_command = 'GET'
+  local text = redis.pcall('GET', fence)
+  if not text then return 0 end
+  if type(text) == 'table' then
+    if text.err:find('^WRONGTYPE') then return nil, 'a ' .. call('TYPE', fence).ok end
+    error(text.err, 0)
+  end
+  local last = #text <= TOKEN_DIGITS and text:find('^%d+$') and tonumber(text)
+  if not last then return nil, 'text that is no number' end
+  if last > MAX_TOKEN then return nil, 'a number beyond 2^53' end
+  return last
+end
+
+-- Reserves a block of tokens, and keeps the counter for so many milliseconds. The tokens are above
+-- all earlier ones, and not below the server's clock, so that they also grow after the counter has
+-- ended. A counter that is ahead of the clock stays until the clock has passed it. If `keep` is '',
+-- there is no clock, and the counter stays for ever. %.0f writes all digits, which tostring does
+-- not.
+local function reserve(fence, tokens, keep)
+  local last, problem = last_token(fence)
+  if not last then return {'counter', problem} end
+  local LARGEST_BLOCK = 64
+  if last > MAX_TOKEN - LARGEST_BLOCK then return {'counter', 'a number beyond 2^53 - 64'} end
+  if keep == '' then
+    local newest = last + tokens
+    call('SET', fence, string.format('%.0f', newest))
+    return {'granted', last + 1, newest}
+  end
+  local _, now = clock()
+  local first = math.max(last + 1, now)
+  local newest = first + tokens - 1
+  keep = keep + math.ceil((newest - now) / 1000)
+  call('SET', fence, string.format('%.0f', newest), 'PX', string.format('%.0f', keep))
+  return {'granted', first, newest}
+end
