@@ -1,10 +1,10 @@
--- Reads: MARK, RECHECK, SLOT_SCORE, WOKEN, admit, answer, arrival, busy, call, check_permissions,
---   checks_permissions, clock, count_holders, early_set_reply, expire_with_last, fence, keep,
---   keep_queue, last_token, limit, lock, may_queue, owner, ownership, predecessor, publish, queue,
---   reserve, tokens, ttl, wait_terms, waiter.
+-- Reads: MARK, RECHECK, WOKEN, admit, answer, arrival, busy, call, check_permissions,
+--   checks_permissions, clock, count_holders, early_set_reply, enqueue, expire_with_last, fence,
+--   keep, last_token, limit, lock, may_queue, owner, ownership, predecessor, publish, queue,
+--   reserve, tokens, ttl, waiter.
 -- Sets: nothing.
 --
--- Takes a lock in all cases that acquire_free.lua has left open, or queues the waiter.
+-- Takes a lock in all cases that the earlier parts have left open, or queues the waiter.
 --
 -- SET NX takes a free lock before the counter is read, which saves a command. If counting fails,
 -- the entry is deleted again. No other client sees it meanwhile, because a script runs alone.
@@ -115,38 +115,13 @@ local function recheck(state, head, ms)
   return math.min(next - ms, RECHECK)
 end
 
--- Parks the attempt if its waiter was called, or withdraws a parked one: see parked.lua.
-local function park(ms, park_for, nonce)
-  local slot = redis.pcall('ZRANGEBYSCORE', queue, SLOT_SCORE, SLOT_SCORE)[1]
-  if not slot or slot:match('^%?(%S+)') ~= waiter then return end
-  call('ZREM', queue, slot)
-  if slot ~= '?' .. waiter or nonce == '' or keep == '' then return end
-  local terms = string.format(' %.0f %s %s %d %s ', ms + park_for, ttl, keep, tokens, nonce)
-  return redis.pcall('ZADD', queue, SLOT_SCORE, slot .. terms .. owner) == 1
-end
-
--- The answer to a waiter. With a place it enters the queue. Without one it learns its arrival, and
--- enters with the next attempt. If the queue cannot be written, it waits without a place. `head`:
--- see ownership.
+-- The reply to a caller that must wait. acquire_busy.lua builds the same. `head`: see ownership.
 local function wait(state, head)
   local reply = state == 'absent' and {'busy', '', -1, 0, 0} or busy(lock, fence, head)
   if not queue or reply[1] ~= 'busy' then return reply end
   local ms, us = clock()
-  local arrival = arrival ~= '' and arrival or string.format('%.0f', us)
-  if waiter ~= '' then
-    local max_silence, park_for, nonce = wait_terms:match('^(%d+) ?(%d*) ?(%d*)')
-    max_silence = tonumber(max_silence)
-    -- While a lock is held for long, nothing else removes the waiters that die.
-    for _, dead in ipairs(redis.pcall('ZRANGEBYSCORE', queue, '0', ms, 'LIMIT', '0', '10')) do
-      redis.pcall('ZREM', queue, dead, dead:sub(2))
-    end
-    local entered = redis.pcall('ZADD', queue, arrival, waiter, ms + max_silence, '!' .. waiter)
-    if type(entered) ~= 'number' then arrival = '' end
-    pcall(keep_queue, queue, max_silence)
-    if limit == 1 and park(ms, park_for, nonce) then return {'parked'} end
-  end
-  reply[6], reply[7] = math.floor(recheck(state, head, ms)), arrival
-  return reply
+  reply[#reply + 1] = math.floor(recheck(state, head, ms))
+  return enqueue(reply, ms, us)
 end
 
 local function acquire()

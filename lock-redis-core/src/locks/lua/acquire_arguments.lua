@@ -6,6 +6,8 @@
 -- run, so the common cases return before the functions for the others are defined:
 --
 --   acquire_free.lua   a usual attempt, the lock is free, and no waiter is ahead -> granted
+--   acquire_busy.lua   a usual attempt of a waiter, behind an exclusive holder
+--                      or an exclusive waiter that was woken                     -> busy, parked
 --   acquire.lua        checks the permissions if the client asks for it, and then:
 --     reserve          acquire_free.lua wrote the entry, but got no token        -> granted
 --     take             the lock has room for the caller and all waiters ahead    -> granted

@@ -1,16 +1,18 @@
 -- Reads: MIN_ARRIVAL, fence, is_usual, keep, lock, owner, queue, take_free, ttl, waiter.
--- Sets: early_set_reply.
+-- Sets: early_set_reply, first_waiter.
 --
 -- Grants a usual attempt if the lock is free and no other waiter is ahead of the caller.
 
 -- The reply to SET NX: a table with `ok` if the entry was written, a table with `err`, or false if
 -- the key exists. It is nil if acquire.lua still has to try.
 local early_set_reply
+-- The first waiter in the queue. Only a usual attempt of a waiter reads it.
+local first_waiter
 
 if is_usual then
   local has_place = waiter ~= ''
   -- As in admit. Without a queue that works, there is no order.
-  local first_waiter = queue and has_place
+  first_waiter = queue and has_place
     and redis.pcall('ZRANGEBYSCORE', queue, MIN_ARRIVAL, '+inf', 'LIMIT', '0', '1')[1]
   if not first_waiter or first_waiter == waiter then
     -- A caller without a place is behind all waiters, so its queue must be empty.

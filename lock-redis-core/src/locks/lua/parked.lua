@@ -5,7 +5,7 @@
 --
 -- 1. A release calls the second waiter: it publishes `NUMBER next`, and the queue gets the member
 --    `?WAITER`, the slot.
--- 2. That waiter sends an attempt. acquire.lua appends `UNTIL TTL KEEP TOKENS NONCE OWNER` to the
+-- 2. That waiter sends an attempt. enqueue.lua appends `UNTIL TTL KEEP TOKENS NONCE OWNER` to the
 --    slot. Any other busy attempt of that waiter removes the slot, so a call allows one parking.
 -- 3. The next release grants the lock, and publishes `NUMBER granted NONCE TOKEN`.
 

@@ -1,5 +1,5 @@
 -- Reads: MIN_ARRIVAL, WOKEN.
--- Sets: admit, keep_queue, scan_budget.
+-- Sets: admit, scan_budget.
 --
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
 -- set with two members for each waiter, and expires with the last waiter.
@@ -18,11 +18,6 @@
 -- How many holders that have ended and how many waiters this run still looks at, because the server
 -- does nothing else meanwhile.
 local scan_budget = 1000
-
--- Keeps the queue for at least `time` (ms).
-local function keep_queue(queue, time)
-  if redis.call('PTTL', queue) < time then redis.call('PEXPIRE', queue, time) end
-end
 
 -- Wakes the leading waiters for which the lock has room, and removes those that are dead or do not
 -- listen. The lock has `holders`, whose smallest limit is `limit`. The waiters send their attempts

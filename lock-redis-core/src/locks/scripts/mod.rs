@@ -63,8 +63,9 @@ macro_rules! part {
 // The most common case comes before the prelude, because only the code that runs costs server time.
 scripts! {
     /// KEYS and ARGV: see `lua/acquire_arguments.lua`.
-    ACQUIRE: "constants", "acquire_arguments", "take_free", "acquire_free", "prelude", "counter",
-    "busy", "queue", "holders", "rights", "acquire";
+    ACQUIRE: "constants", "acquire_arguments", "take_free", "acquire_free", "keep_queue",
+    "enqueue", "acquire_busy", "prelude", "counter", "busy", "queue", "holders", "rights",
+    "acquire";
 
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters, then optionally their
     /// wait queues.
@@ -80,7 +81,7 @@ scripts! {
 
     /// At most [`MAX_TOGETHER`] locks. KEYS and ARGV: see `lua/release_arguments.lua`.
     RELEASE: "constants", "release_arguments", "no_queues", "release_many", "release_held",
-    "queue", "parked", "serve", "prelude", "holders", "release";
+    "keep_queue", "queue", "parked", "serve", "prelude", "holders", "release";
 
     /// KEYS: lock, fencing counter. ARGV: owner.
     SETTLE: "constants", "prelude", "settle";

@@ -1,6 +1,7 @@
 //! The wait queue of a lock.
 
 mod absent_waiters;
+mod busy_replies;
 mod costs;
 mod flow;
 mod order;
