@@ -124,6 +124,38 @@ rust_version() {
     echo "Rust $ours is enough for all of them"
 }
 
+# suite_calls CRATE: the arguments of each `backend_tests!` in the test targets of that store.
+suite_calls() {
+    local name=${1#lock-} roots
+    name=${name/%redis/redis_rs}
+    roots=$(query 'crate($crate), crate("conformance"), crate("redis-tests") | .targets[]
+        | select(.kind == ["test"]) | .src_path' --arg crate "$1")
+    # rustfmt names the files that a target consists of.
+    grep -E "/($1|conformance)/tests/|/${name}_\w+\.rs\$" <<<"$roots" |
+        xargs -d '\n' rustfmt --edition 2024 --emit stdout | sed -n 's|^\(/[^/].*\.rs\):$|\1|p' |
+        grep -vP "/conformance/tests/it/(?!$name\.rs)" |
+        xargs -d '\n' grep -hzoP '(?m)^ *lock_testkit::backend_tests!\(\s*\K[^)]*' | tr '\n\0' ' \n'
+}
+
+# Each store runs every group of cases, also a future one: it has a call without `only`, and another
+# call for each group after its `except`. This reads the sources, because the gate does not build
+# the tests of all stores.
+all_groups_run() {
+    local stores store calls kind group
+    stores=$(query 'stores.name')
+    for store in $stores; do
+        calls=$(suite_calls "$store")
+        for kind in '(fixture|server)' deployment; do
+            [[ $kind != deployment || $store != lock-@(files|memory) ]] || continue
+            grep -qP "^$kind = (?!.* only )" <<<"$calls" || die "$store has no backend_tests!($kind = ..) without only"
+        done
+        for group in $(sed -n 's/.* except //p' <<<"$calls" | tr , ' '); do
+            [[ $group != network || $calls != *'server = '* ]] || continue
+            grep -qP " only .*\b$group\b" <<<"$calls" || die "no target of $store runs the group $group"
+        done
+    done
+}
+
 # actionlint checks the `run` steps only if it finds shellcheck.
 workflows() {
     command -v micromamba >/dev/null || skip 'actionlint is installed with micromamba'

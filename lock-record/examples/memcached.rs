@@ -187,5 +187,5 @@ mod tests {
         }
     }
 
-    lock_testkit::backend_tests!(Memcached);
+    lock_testkit::backend_tests!(server = Memcached);
 }

@@ -30,7 +30,8 @@ pub enum Ability {
 }
 
 impl Ability {
-    pub(crate) const ALL: &'static [Self] = &[
+    /// All abilities. A later version may add more.
+    pub const ALL: &'static [Self] = &[
         Self::Shared,
         Self::Counted,
         Self::Mending,

@@ -6,6 +6,7 @@ use crate::ability::Ability;
 use crate::fixture::{Constants, Fixture};
 use crate::former_names::both_names;
 use crate::gap::Gap;
+use crate::table::{self, Tag};
 
 /// One conformance case: `promise::test` in [`cases`](crate::cases). It prints itself as
 /// `promise::name`.
@@ -55,6 +56,10 @@ impl Case {
     #[must_use]
     pub fn ability(&self) -> Option<Ability> {
         Ability::of(self.promise)
+    }
+
+    pub(crate) fn has_tag(&self, tag: &Tag) -> bool {
+        table::find(&self.path()).is_some_and(|row| row.tags.contains(tag))
     }
 
     /// Whether `F` declares the ability that the case needs, or the case needs none.

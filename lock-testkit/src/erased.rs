@@ -11,17 +11,21 @@ use lock_core::{
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
 };
 
+use crate::busy_client::BusyClient;
 use crate::fixture::{Constants, Fixture};
 
 /// A started fixture of any type.
 pub(crate) struct Erased {
     fixture: Box<dyn Hooks>,
     constants: Constants,
+    has_busy_clients: bool,
 }
 
 impl Erased {
-    pub(crate) fn new(fixture: impl Fixture) -> Self {
+    /// `test` is the path of the test that gets the fixture.
+    pub(crate) fn new(fixture: impl Fixture, test: &str) -> Self {
         Self {
+            has_busy_clients: test.contains("::in_a_busy_client::"),
             constants: fixture.constants(),
             fixture: Box::new(fixture),
         }
@@ -40,7 +44,11 @@ impl Fixture for Erased {
     }
 
     async fn client(&self) -> Client {
-        Client(self.fixture.client().await)
+        let client = self.fixture.client().await;
+        if self.has_busy_clients {
+            return Client(Arc::new(BusyClient(client)));
+        }
+        Client(client)
     }
 
     fn prefix(&self) -> &str {

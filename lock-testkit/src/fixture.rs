@@ -83,8 +83,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// Whether a request costs the store milliseconds of CPU time. Default: `false`.
     ///
     /// The cases that send thousands of requests then send a sixth of them, unless `FENCELOCK_LONG`
-    /// is set. They run one at a time, and so do the cases that pause or restart the store. The
-    /// cases also renew their locks less often.
+    /// is set. They run without any other case, and so do the cases that pause or restart the
+    /// store. The cases also renew their locks less often.
     const SLOW: bool = false;
 
     /// Whether the cases that send thousands of requests are skipped, for a quick run on a

@@ -194,6 +194,6 @@ pub(crate) const fn both_names(name: &'static str) -> (&'static str, &'static st
 }
 
 /// `==` is not `const`. All names are in lower case.
-const fn is_same(a: &str, b: &str) -> bool {
+pub(crate) const fn is_same(a: &str, b: &str) -> bool {
     a.as_bytes().eq_ignore_ascii_case(b.as_bytes())
 }

@@ -51,6 +51,8 @@ pub enum Gap {
     /// The store does not timestamp its writes. A client knows that an entry has expired only after
     /// it has watched the entry for its whole ttl.
     Clock,
+    /// The operator does not see how long a holder has had its lock.
+    HolderAge,
 }
 
 impl Gap {
@@ -74,6 +76,7 @@ impl Gap {
         Self::Processes,
         Self::Signals,
         Self::Clock,
+        Self::HolderAge,
     ];
 
     /// Whether the backend declares the capability. `None` for a hook, which belongs to the
@@ -97,7 +100,8 @@ impl Gap {
             | Self::ForceRelease
             | Self::Processes
             | Self::Signals
-            | Self::Clock => None,
+            | Self::Clock
+            | Self::HolderAge => None,
         }
     }
 
@@ -124,6 +128,7 @@ impl Gap {
             Self::Processes => "`Fixture::address` and `Fixture::join`",
             Self::Signals => "`Fixture::address` on Unix",
             Self::Clock => "entries that expire by the store's clock",
+            Self::HolderAge => "the age of a holder in `ForceRelease::details`",
         };
         format!("implement {what}, or declare `Gap::{self:?}` in `Fixture::GAPS`")
     }
@@ -150,6 +155,7 @@ impl fmt::Display for Gap {
             Self::Processes => "way for other processes to find the store",
             Self::Signals => "way to stop a process",
             Self::Clock => "clock in the store",
+            Self::HolderAge => "age of a holder",
         })
     }
 }

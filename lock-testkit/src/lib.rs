@@ -8,8 +8,8 @@
 //! kit cannot find. For a server on a TCP port, implement [`TcpFixture`] and call
 //! [`backend_tests!`], which runs every suite that applies.
 //!
-//! For any other store, write a [`Fixture`] that starts it. Call [`conformance!`] and
-//! [`extended_conformance!`] in `tests/conformance.rs`:
+//! For any other store, write a [`Fixture`] that starts it, and call the same macro in
+//! `tests/conformance.rs`:
 //!
 //! ```
 //! use lock_core::Capabilities;
@@ -34,7 +34,7 @@
 //! }
 //!
 //! mod conformance {
-//!     lock_testkit::conformance!(super::MyFixture);
+//!     lock_testkit::backend_tests!(fixture = super::MyFixture);
 //! }
 //! # fn main() {}
 //! ```
@@ -48,6 +48,10 @@
 //! The name of a failed test is the promise that the backend breaks. Its documentation in [`cases`]
 //! has the details. If the panic is in `steps.rs`, set `RUST_BACKTRACE=1` to see the line of the
 //! case. A new version of this crate adds its new cases to your tests automatically.
+//!
+//! Within one program, the heavy cases run one at a time, and the time limit of each starts with
+//! its turn. Cases in virtual time never wait, and light ones only on a [slow](Fixture::SLOW)
+//! store.
 //!
 //! # Strict mode
 //!
@@ -195,8 +199,8 @@
 //! request. A failure with `no response to acquire within` means that the store is slower.
 //!
 //! **Step 6: add the deployment cases,** if the store is behind a network address. Implement the
-//! three required methods of [`Deployment`](deployment::Deployment), and name the topics in
-//! [`deployment_cases!`]. The module [`deployment`] has an example.
+//! three required methods of [`Deployment`](deployment::Deployment), and pass it to
+//! [`backend_tests!`]. The module [`deployment`] has an example.
 //!
 //! **Beyond the cases.** Some failures are specific to your store. Simulate failed calls with
 //! [`Faulty`], and cause failures of the network and of the store itself. Let several processes
@@ -209,7 +213,8 @@
 //! |---|---|
 //! | `src/cases/` | the conformance cases, one file for each promise |
 //! | `src/deployment/` | the deployment cases, one module for each topic |
-//! | `src/suite/` | `TcpFixture` and its macro |
+//! | `src/suite/` | `TcpFixture` |
+//! | `src/list.rs`, `src/runner.rs` | the one list of cases, and their one runner |
 //! | `tests/it/broken/` | stores that break one rule each. `table/` lists the cases that find each of them |
 //! | `tests/it/networked/` | the stores that fail the deployment cases |
 #![allow(
@@ -222,6 +227,8 @@
 )]
 
 mod ability;
+mod advice;
+mod busy_client;
 mod case;
 pub mod cases;
 mod child_processes;
@@ -238,16 +245,18 @@ mod history;
 mod honest;
 mod leak;
 mod linear;
+mod list;
 mod load;
+mod macros;
 mod mutations;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
 mod progress;
-mod protocol;
 pub mod proxy;
 mod relay;
 mod report;
 mod run;
+mod runner;
 mod scripted;
 mod seed;
 #[cfg(unix)]
@@ -258,6 +267,7 @@ mod strict;
 #[cfg(unix)]
 mod suite;
 mod sweep;
+mod table;
 pub mod tcp_proxy;
 mod timeouts;
 pub mod wrong_clocks;
@@ -282,6 +292,8 @@ pub use skip::{not_applicable, skip};
 #[cfg(unix)]
 pub use suite::TcpFixture;
 pub use sweep::cancel_sweep;
+#[doc(hidden)]
+pub use table::is_group as __is_group;
 
 /// What the expansion of [`backend_tests!`] uses.
 #[cfg(unix)]

@@ -10,21 +10,9 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use lock_testkit::{Ability, Case, Fixture, Gap};
 use tokio::task::block_in_place;
 
-use crate::support::{SHARED, connect, leases_in, need_etcd, wait_until_saved};
+use crate::support::{SHARED, connect, leases_in, wait_until_saved};
 
-lock_testkit::conformance!(Etcd);
-lock_testkit::extended_conformance!(Etcd);
-
-/// `Ability::Mending` also needs the age of holders and waiters, which etcd does not know.
-#[tokio::test(flavor = "multi_thread")]
-async fn force_with_a_condition_passes_its_cases() {
-    need_etcd!();
-    let fixture = || Etcd::new(None, false);
-    lock_testkit::cases::mending::force_with_a_token_spares_the_next_holder(fixture()).await;
-    lock_testkit::cases::mending::force_with_a_label_compares_the_whole_label(fixture()).await;
-    lock_testkit::cases::mending::tokens_rise_across_force_with_a_condition(fixture()).await;
-    lock_testkit::cases::mending::force_with_a_condition_wakes_the_waiters(fixture()).await;
-}
+lock_testkit::backend_tests!(fixture = Etcd);
 
 struct Etcd {
     url: String,
@@ -66,13 +54,8 @@ fn directory(key: &LockKey) -> String {
 
 impl Fixture for Etcd {
     type Backend = EtcdBackend;
-    const GAPS: &'static [Gap] = &[];
-    const ALSO: &'static [Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const GAPS: &'static [Gap] = &[Gap::HolderAge];
+    const ALSO: &'static [Ability] = Ability::ALL;
     // etcd counts in seconds, and grants at least two.
     const RESOLUTION: Duration = Duration::from_secs(2);
 

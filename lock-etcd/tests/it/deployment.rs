@@ -9,7 +9,6 @@ use std::sync::Mutex;
 use lock_core::{BackendError, LockBackend as _};
 use lock_etcd::EtcdBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
-use lock_testkit::deployment_cases;
 use lock_testkit::server::{EtcdCluster, EtcdServer};
 
 use crate::support::*;
@@ -24,6 +23,7 @@ struct OneMember;
 
 impl Deployment for OneMember {
     type Backend = EtcdBackend;
+    const GAPS: &[(&str, &str)] = &[("latency", "a renewal takes several round trips")];
     const ROUND_TRIPS: u32 = 3;
     // Three requests, and the control frames of HTTP/2.
     const WRITES_PER_RENEWAL: u32 = 7;
@@ -208,22 +208,25 @@ impl Deployment for ThreeMembers {
 }
 
 mod one_member {
-    super::deployment_cases!(
-        super::OneMember: connections, addresses, late_copies, distance, slowness, capacity, silence,
-        broken_node
+    lock_testkit::backend_tests!(
+        deployment = super::OneMember,
+        except passwords, refusals, misconfiguration, users, restore, failover, demotion
     );
 }
 
 mod with_users {
-    super::deployment_cases!(super::WithUsers: passwords, refusals, misconfiguration, users);
+    lock_testkit::backend_tests!(
+        deployment = super::WithUsers,
+        only passwords, refusals, misconfiguration, users
+    );
 }
 
 mod restored {
-    super::deployment_cases!(super::Restored: restore);
+    lock_testkit::backend_tests!(deployment = super::Restored, only restore);
 }
 
 mod three_members {
-    super::deployment_cases!(super::ThreeMembers: failover, demotion);
+    lock_testkit::backend_tests!(deployment = super::ThreeMembers, only failover, demotion);
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@
 )]
 
 mod crowds;
+mod measured_gaps;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;
 

@@ -57,13 +57,7 @@ impl Fixture for Cluster {
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
     const SKIPS_HEAVY_CASES: bool = crate::SKIPS_HEAVY_CASES;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = &[Gap::Order, Gap::Expire];
 
     fn is_here() -> bool {
@@ -145,5 +139,4 @@ impl Fixture for Cluster {
     }
 }
 
-lock_testkit::conformance!(Cluster);
-lock_testkit::extended_conformance!(Cluster);
+lock_testkit::backend_tests!(fixture = Cluster);

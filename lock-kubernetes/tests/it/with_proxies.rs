@@ -23,6 +23,14 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = KubernetesBackend;
+    const GAPS: &[(&str, &str)] = &[
+        ("latency", "renewing many locks takes several round trips"),
+        ("addresses", "a cluster has one address"),
+        ("failover", "a cluster has no primary"),
+        ("demotion", "a cluster has no primary"),
+        ("passwords", "the credentials come from files"),
+        ("users", "the credentials come from files"),
+    ];
     const ROUND_TRIPS: u32 = 3;
 
     fn is_here() -> bool {
@@ -107,6 +115,7 @@ struct WithoutTls {
 
 impl Deployment for WithoutTls {
     type Backend = KubernetesBackend;
+    const SLOW: bool = true;
 
     fn is_here() -> bool {
         server::is_here()
@@ -155,16 +164,18 @@ impl Deployment for WithoutTls {
     }
 }
 
-// A cluster has one address and no primary, and the cases with late copies cannot read TLS.
 mod deployment {
-    lock_testkit::deployment_cases!(
-        super::OneServer: connections, distance, slowness, refusals, capacity, silence, restore,
-        misconfiguration
+    lock_testkit::backend_tests!(
+        deployment = super::OneServer,
+        except broken_node, interruptions, late_copies
     );
 }
 
 mod without_tls {
-    lock_testkit::deployment_cases!(super::WithoutTls: broken_node);
+    lock_testkit::backend_tests!(
+        deployment = super::WithoutTls,
+        only broken_node, interruptions, late_copies
+    );
 }
 
 #[tokio::test]

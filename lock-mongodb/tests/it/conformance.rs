@@ -15,13 +15,11 @@ use tokio::task::block_in_place;
 use crate::support::{SECURE, SET, start_secure, start_set, url_through};
 
 mod replica_set {
-    lock_testkit::conformance!(super::Mongodb<true>);
-    lock_testkit::extended_conformance!(super::Mongodb<true>);
+    lock_testkit::backend_tests!(fixture = super::Mongodb<true>);
 }
 
 mod standalone {
-    lock_testkit::conformance!(super::Mongodb<false>);
-    lock_testkit::extended_conformance!(super::Mongodb<false>);
+    lock_testkit::backend_tests!(fixture = super::Mongodb<false>);
 }
 
 struct Mongodb<const IS_SET: bool> {
@@ -91,13 +89,7 @@ impl<const IS_SET: bool> Mongodb<IS_SET> {
 impl<const IS_SET: bool> Fixture for Mongodb<IS_SET> {
     type Backend = MongodbBackend;
     const RECORD_STORE: bool = true;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = if IS_SET { &[] } else { &[Gap::Wakeups] };
     const SLOW: bool = true;
 

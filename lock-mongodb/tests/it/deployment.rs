@@ -7,15 +7,14 @@ use std::sync::Mutex;
 use lock_core::BackendError;
 use lock_mongodb::MongodbBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
-use lock_testkit::deployment_cases;
 use lock_testkit::server::{MongodbReplicaSet, MongodbServer};
 use mongodb::bson::doc;
 
 use crate::support::{SECURE, SET, new_name, start_set, url_through};
 
-deployment_cases!(
-    Primary: connections, late_copies, distance, slowness, passwords, refusals, capacity, silence,
-    latency, broken_node, misconfiguration
+lock_testkit::backend_tests!(
+    deployment = Primary,
+    except addresses, failover, demotion, restore, users
 );
 
 /// The primary of the shared set, with `directConnection`, and the name of a user for this case.
@@ -147,7 +146,10 @@ impl Deployment for Discovered {
 }
 
 mod discovered {
-    lock_testkit::deployment_cases!(super::Discovered: addresses, failover, demotion, restore);
+    lock_testkit::backend_tests!(
+        deployment = super::Discovered,
+        only addresses, failover, demotion, restore
+    );
 }
 
 /// A standalone server that checks permissions.
@@ -195,5 +197,5 @@ impl Deployment for Secure {
 }
 
 mod secure {
-    super::deployment_cases!(super::Secure: users);
+    lock_testkit::backend_tests!(deployment = super::Secure, only users);
 }

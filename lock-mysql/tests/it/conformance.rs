@@ -12,7 +12,7 @@ use tokio::task::block_in_place;
 
 use crate::support::url;
 
-lock_testkit::backend_tests!(Mysql);
+lock_testkit::backend_tests!(server = Mysql);
 
 /// The kit derives the gaps, so a lost capability would only make tests inapplicable.
 #[test]

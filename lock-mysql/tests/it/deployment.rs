@@ -8,19 +8,22 @@ use std::sync::Mutex;
 use lock_core::{BackendError, Owner};
 use lock_mysql::MysqlBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
-use lock_testkit::deployment_cases;
 use lock_testkit::server::MysqlServer;
 use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::support::{SHARED, start, url};
 
-deployment_cases!(OneServer: passwords, refusals, broken_node, misconfiguration, users);
+lock_testkit::backend_tests!(deployment = OneServer, except network, failover, demotion, restore);
 
 /// The shared server, and the name of a user for this case.
 struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = MysqlBackend;
+    const GAPS: &[(&str, &str)] = &[
+        ("latency", "renewing many locks takes several round trips"),
+        ("addresses", "a URL has one host"),
+    ];
 
     async fn start() -> Self {
         Self(Owner::fresh(None).unwrap().expose()[..12].to_owned())
@@ -124,7 +127,7 @@ impl Deployment for Switched {
 }
 
 mod switched {
-    lock_testkit::deployment_cases!(super::Switched: failover, demotion);
+    lock_testkit::backend_tests!(deployment = super::Switched, only failover, demotion);
 }
 
 struct Restored(Mutex<MysqlServer>);
@@ -161,5 +164,5 @@ impl Deployment for Restored {
 }
 
 mod restored {
-    lock_testkit::deployment_cases!(super::Restored: restore);
+    lock_testkit::backend_tests!(deployment = super::Restored, only restore);
 }

@@ -1,4 +1,4 @@
-//! The conformance suite on MinIO, and a sample on Azurite.
+//! The conformance suite on MinIO and on Azurite.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -57,13 +57,7 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     const RESOLUTION: Duration = Duration::from_secs(2);
     const SLOW: bool = true;
     const SKIPS_HEAVY_CASES: bool = crate::SKIPS_HEAVY_CASES;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = match KINDS[KIND] {
         // MinIO accepts a write with a version for a missing object, so a renewal that is on its
         // way undoes a deletion. That can fail each case that deletes.
@@ -146,46 +140,9 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
 }
 
 mod minio {
-    lock_testkit::conformance!(super::Folder<0>);
-    lock_testkit::extended_conformance!(super::Folder<0>);
+    lock_testkit::backend_tests!(fixture = super::Folder<0>);
 }
 
-macro_rules! on_azurite {
-    ($($case:ident)+) => {$(
-        #[test]
-        fn $case() {
-            let case = lock_testkit::CASES.iter().find(|case| case.test == stringify!($case));
-            case.unwrap().run::<super::Folder<1>>();
-        }
-    )+};
-}
-
-/// Selects the cases that need `Evict`.
-macro_rules! if_deleting {
-    ([] $($promise:ident { $($case:ident $([$($need:ident)+])?)* })*) => {
-        $($(if_deleting! { $case $($($need)+)? })*)*
-    };
-    ($case:ident Evict $($rest:ident)*) => { on_azurite! { $case } };
-    ($case:ident $other:ident $($rest:ident)*) => { if_deleting! { $case $($rest)* } };
-    ($case:ident) => {};
-}
-
-/// The cases that MinIO skips.
-mod azurite_deleting {
-    lock_testkit::for_each_case! { [if_deleting] }
-}
-
-/// The cases that depend most on the server's conditions and timestamps.
 mod azurite {
-    on_azurite! {
-        a_held_key_is_busy_for_everybody_else
-        an_entry_ends_by_itself
-        renewing_after_a_takeover_leaves_the_new_holder_alone
-        a_late_release_leaves_the_next_holder_alone
-        tokens_rise_across_expiry
-        a_hand_over_replaces_the_owner_once
-        force_frees_the_lock_and_names_its_holder
-        a_value_that_is_not_a_lock_is_a_conflict
-        readers_share_a_token_and_the_next_writer_gets_a_greater_one
-    }
+    lock_testkit::backend_tests!(fixture = super::Folder<1>);
 }

@@ -18,6 +18,15 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = ObjectStoreBackend;
+    const GAPS: &[(&str, &str)] = &[
+        ("latency", "renewing many locks takes several round trips"),
+        ("addresses", "a bucket has one address"),
+        ("failover", "a bucket has no primary"),
+        ("demotion", "a bucket has no primary"),
+        ("passwords", "a client reads its key once"),
+        ("users", "a client reads its key once"),
+    ];
+    const SLOW: bool = true;
     const ROUND_TRIPS: u32 = 3;
     // The headers and the body.
     const WRITES_PER_RENEWAL: u32 = 2;
@@ -128,7 +137,7 @@ impl Deployment for Rotated {
 }
 
 mod rotated {
-    lock_testkit::deployment_cases!(super::Rotated: refusals, restore);
+    lock_testkit::backend_tests!(deployment = super::Rotated, only refusals, restore);
 }
 
 #[tokio::test]
@@ -176,29 +185,6 @@ async fn a_client_that_replaces_a_silent_one_needs_no_new_token() {
     .await;
 }
 
-// A bucket has one address.
 mod deployment {
-    lock_testkit::deployment_cases!(
-        super::OneServer: connections, distance, slowness, capacity, silence, broken_node,
-        misconfiguration
-    );
-
-    /// Each case has many clients, so they run in turn.
-    #[test]
-    fn late_copies_change_no_held_lock() {
-        for name in [
-            "a_late_attempt_does_not_shorten_an_extended_entry",
-            "a_late_attempt_leaves_the_next_holder_alone",
-            "a_late_attempt_for_a_free_lock_ends_with_its_ttl",
-            "a_late_hand_over_takes_the_lock_from_no_holder",
-            "a_late_renewal_neither_shortens_nor_creates_an_entry",
-            "a_late_renew_for_ends_no_entry_before_its_guard",
-            "a_late_release_leaves_the_next_holder_alone",
-            "a_late_extension_does_not_undo_a_later_one",
-            "a_late_keep_for_keeps_the_entry_for_its_period",
-        ] {
-            let case = lock_testkit::deployment::Case::named(&format!("late_copies::{name}"));
-            case.run::<super::OneServer>();
-        }
-    }
+    lock_testkit::backend_tests!(deployment = super::OneServer, except refusals, restore);
 }

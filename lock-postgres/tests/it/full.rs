@@ -42,7 +42,7 @@ impl Kind for ThroughPooler {
 }
 
 mod a_pooler_in_transaction_mode {
-    lock_testkit::conformance!(super::Postgres<super::ThroughPooler>);
+    lock_testkit::backend_tests!(fixture = super::Postgres<super::ThroughPooler>);
 }
 
 mod without_the_migration {
@@ -59,7 +59,7 @@ mod without_the_migration {
         }
     }
 
-    lock_testkit::conformance!(Postgres<Unmigrated>);
+    lock_testkit::backend_tests!(fixture = Postgres<Unmigrated>);
 }
 
 #[cfg(feature = "deadpool")]
@@ -88,7 +88,7 @@ mod a_pool_of_the_application {
         }
     }
 
-    lock_testkit::conformance!(Postgres<OfApplication>);
+    lock_testkit::backend_tests!(fixture = Postgres<OfApplication>);
 }
 
 #[cfg(feature = "sqlx-0_9")]
@@ -104,5 +104,5 @@ mod sqlx_0_9 {
         }
     }
 
-    lock_testkit::conformance!(Postgres<OnSqlx>);
+    lock_testkit::backend_tests!(fixture = Postgres<OnSqlx>);
 }

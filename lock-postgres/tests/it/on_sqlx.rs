@@ -36,13 +36,11 @@ impl<const MINOR: u8> Deployment for OneServer<MINOR> {
 
 #[cfg(feature = "sqlx-0_8")]
 mod sqlx_0_8 {
-    lock_testkit::deployment_cases!(super::OneServer<8>: connections);
+    lock_testkit::backend_tests!(deployment = super::OneServer<8>, only connections);
 }
 
 // A pool has one host, and the application changes its password.
 #[cfg(feature = "sqlx-0_9")]
 mod sqlx_0_9 {
-    lock_testkit::deployment_cases!(
-        super::OneServer<9>: connections, late_copies, distance, slowness, capacity, silence, latency
-    );
+    lock_testkit::backend_tests!(deployment = super::OneServer<9>, only network, latency);
 }

@@ -6,7 +6,6 @@ use std::future::ready;
 use lock_core::BackendError;
 use lock_postgres::PostgresBackend;
 use lock_testkit::deployment::{Deployment, Password, User, UserChange};
-use lock_testkit::deployment_cases;
 use lock_testkit::server::PostgresServer;
 
 use crate::support::url;
@@ -107,12 +106,9 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
 }
 
 mod one_server {
-    super::deployment_cases!(
-        super::Servers<false>: connections, addresses, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency, broken_node, restore, misconfiguration, users
-    );
+    lock_testkit::backend_tests!(deployment = super::Servers<false>, except failover, demotion);
 }
 
 mod with_a_standby {
-    super::deployment_cases!(super::Servers<true>: failover, demotion);
+    lock_testkit::backend_tests!(deployment = super::Servers<true>, only failover, demotion);
 }

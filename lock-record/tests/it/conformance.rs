@@ -17,13 +17,7 @@ impl<const FULL: bool> Fixture for Records<FULL> {
     type Backend = RecordBackend<Sim>;
     const PAUSED: bool = true;
     const RESOLUTION: Duration = Duration::from_secs(2);
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = {
         let all: &[Gap] = &[
             Gap::Clock,
@@ -83,10 +77,9 @@ impl<const FULL: bool> Fixture for Records<FULL> {
 }
 
 mod with_clock_and_watch {
-    lock_testkit::conformance!(super::Records<true>);
-    lock_testkit::extended_conformance!(super::Records<true>);
+    lock_testkit::backend_tests!(fixture = super::Records<true>);
 }
 
 mod with_swaps_only {
-    lock_testkit::conformance!(super::Records<false>);
+    lock_testkit::backend_tests!(fixture = super::Records<false>);
 }

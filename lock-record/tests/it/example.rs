@@ -17,13 +17,7 @@ impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
     const RECORD_STORE: bool = true;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = &[
         Gap::Wakeups,
         Gap::SurvivesRestart,
@@ -55,6 +49,5 @@ impl Fixture for Table {
 }
 
 mod conformance {
-    lock_testkit::conformance!(super::Table);
-    lock_testkit::extended_conformance!(super::Table);
+    lock_testkit::backend_tests!(fixture = super::Table);
 }

@@ -19,7 +19,7 @@ pub(crate) async fn hook<F: Fixture>(fixture: &F, hook: Gap, key: &LockKey) -> b
         Gap::Processes => fixture.address().is_some(),
         Gap::Signals => fixture.address().is_some() && cfg!(unix),
         // No call shows whether a store has a clock, so this gap is believed.
-        Gap::Clock => false,
+        Gap::Clock | Gap::HolderAge => false,
         Gap::Fencing
         | Gap::Wakeups
         | Gap::Order

@@ -2,10 +2,9 @@
 //! failover, a broken node, a restored backup, a new password, a wrong setting, late copies, high
 //! latency, slow responses, and limited capacity.
 //!
-//! [`backend_tests!`](crate::backend_tests) runs the topics that need only a server and a client.
-//! For the others, or with a [`Fixture`](crate::Fixture) of your own, write a [`Deployment`] that
-//! starts your server and connects to a port, and name the topics in
-//! [`deployment_cases!`](crate::deployment_cases):
+//! A `TcpFixture` gets the topics that need only a server and a client. For the others, or with a
+//! [`Fixture`](crate::Fixture) of your own, write a [`Deployment`] that starts your server and
+//! connects to a port, and pass it to [`backend_tests!`](crate::backend_tests):
 //!
 //! ```
 //! # use lock_core::BackendError;
@@ -37,7 +36,7 @@
 //! }
 //!
 //! mod one_server {
-//!     lock_testkit::deployment_cases!(super::OneServer: connections, late_copies, distance);
+//!     lock_testkit::backend_tests!(deployment = super::OneServer, only connections, late_copies);
 //! }
 //! # fn main() {}
 //! ```
@@ -71,6 +70,7 @@ use lock_core::{BackendError, LockBackend};
 pub mod addresses;
 pub mod broken_node;
 pub mod capacity;
+mod case;
 pub mod connections;
 pub mod demotion;
 pub mod distance;
@@ -78,7 +78,6 @@ pub mod failover;
 pub mod interruptions;
 pub mod late_copies;
 pub mod latency;
-mod list;
 pub mod misconfiguration;
 pub mod passwords;
 pub mod refusals;
@@ -90,7 +89,7 @@ pub(crate) mod steps;
 mod time_limits;
 pub mod users;
 
-pub use list::Case;
+pub use case::Case;
 pub use servers::Servers;
 pub use users::{User, UserChange};
 
@@ -102,6 +101,13 @@ pub use users::{User, UserChange};
 pub trait Deployment: Sized + Send + Sync + 'static {
     /// The backend under test.
     type Backend: LockBackend;
+
+    /// The topics that do not apply to the store, each with the reason. Default: none.
+    const GAPS: &'static [(&'static str, &'static str)] = &[];
+
+    /// Whether a request costs the store milliseconds of CPU time. The cases in [`late_copies`],
+    /// which have many clients, then run one at a time. Default: `false`.
+    const SLOW: bool = false;
 
     /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1. A
     /// `RecordBackend` needs 4.

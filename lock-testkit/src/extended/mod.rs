@@ -1,16 +1,6 @@
 //! Further conformance cases. They are opt-in, so that a store that passes
 //! [`conformance!`](crate::conformance) also passes with later versions of this crate. Run them
-//! with [`extended_conformance!`](crate::extended_conformance). Each panics if the store fails it.
-//!
-//! That macro leaves out [`a_holder_from_before_a_restart_cannot_replace_the_next_one`], which only
-//! [`backend_tests!`](crate::backend_tests) runs by default. To run it on a [`Fixture`], name it in
-//! a module of its own:
-//!
-//! ```text
-//! lock_testkit::extended_conformance! { super::MyFixture:
-//!     a_holder_from_before_a_restart_cannot_replace_the_next_one [Restart]
-//! }
-//! ```
+//! with [`backend_tests!`](crate::backend_tests). Each panics if the store fails it.
 
 mod model;
 mod steps;
@@ -27,8 +17,9 @@ use crate::cases::steps::{HOLD, attempt, eventually, key, owner, release, take};
 use crate::child_processes::{ChildContext, ChildProcesses, set_current_test};
 use crate::{Case, Fixture, Gap, run_case, skip};
 
-/// Creates the module `extended`, with a `#[test]` for each case of [`extended`](crate::extended).
-/// Use it together with [`conformance!`](crate::conformance).
+/// Creates the module `extended` for [`conformance!`](crate::conformance), with the
+/// [extended cases](crate::extended) except the one that restarts the store. This list never grows.
+/// `extended_conformance!(MyFixture: case [Need] ..)` runs the named cases instead.
 #[macro_export]
 macro_rules! extended_conformance {
     ($fixture:ty) => {
@@ -56,40 +47,6 @@ macro_rules! extended_conformance {
         )*}
     };
 }
-
-/// Passes all cases of this module to a macro, as [`for_each_case!`](crate::for_each_case) does.
-/// The list of `extended_conformance!` never grows, and this one does.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __all_extended_cases {
-    ([$($callback:tt)+]) => {
-        $($callback)+! {
-            []
-            extended {
-                random_requests_get_the_answers_of_the_model
-                a_read_sees_the_last_write_of_another_client
-                a_list_has_the_held_locks_of_its_prefix [ForceRelease]
-                a_list_of_jobs_has_each_job_of_its_prefix_once [ForceRelease]
-                a_deleted_entry_cannot_replace_the_next_one [Evict]
-                a_holder_from_before_a_restart_cannot_replace_the_next_one [Restart]
-                a_client_with_a_wrong_clock_gets_no_held_lock [Processes]
-            }
-        }
-    };
-}
-
-#[cfg(unix)]
-macro_rules! list {
-    ([] extended { $($case:ident $([$need:ident])?)* }) => {
-        /// All cases of this module, and their functions.
-        pub(crate) static ALL: &[(Case, crate::cases::Function)] = &[$((
-            Case::new("extended", stringify!($case), &[$(Gap::$need)?]),
-            |fixture| Box::pin($case(fixture)),
-        )),*];
-    };
-}
-#[cfg(unix)]
-__all_extended_cases! { [list] }
 
 #[doc(hidden)]
 pub fn __run<F: Fixture, Fut: Future<Output = ()>>(

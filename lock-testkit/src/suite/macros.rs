@@ -12,24 +12,10 @@ use lock_core::{BackendError, ForceRelease};
 
 use super::profile::RecordFacts;
 
-/// Creates a `#[test]` for each case that a store behind a TCP port should pass, for a
-/// [`TcpFixture`](crate::TcpFixture). Use it once per module.
-///
-/// | Tests | What they run |
-/// |---|---|
-/// | `contract` | `RecordBackend::check_contract`, if the backend is a `RecordBackend` |
-/// | a module for each promise | the [conformance cases](crate::cases) |
-/// | `extended` | all [extended cases](crate::extended) |
-/// | `interruptions`, `connections`, `late_copies`, `distance`, `slowness`, `capacity`, `silence` | these [deployment topics](crate::deployment) |
-/// | `report` | lists each test, and whether it applies. Run it with `--nocapture` |
-/// | `what_was_not_tested` | waits for the other tests, and prints what did not apply and what to add for it |
-///
-/// The store declares no gaps. The kit takes them from the backend's capabilities, and tries each
-/// hook once. A failed test prints the rule that it checks, and the usual cause.
-///
-/// **Warning:** A later version of this crate may add cases that your store fails.
+/// The items of `backend_tests!` that only a [`TcpFixture`](crate::TcpFixture) needs.
+#[doc(hidden)]
 #[macro_export]
-macro_rules! backend_tests {
+macro_rules! __server {
     ($fixture:ty) => {
         #[allow(unused_imports, reason = "only some backends need the fallbacks")]
         static SUITE: $crate::__suite::Suite = {
@@ -56,10 +42,9 @@ macro_rules! backend_tests {
             ))
         };
 
-        $crate::__suite_tests! { contract: the_record_store_keeps_its_contract }
-        $crate::for_each_case! { [$crate::__suite_tests] }
-        $crate::__all_extended_cases! { [$crate::__suite_tests] }
-        $crate::__suite_topics! { [$crate::__suite_tests] }
+        fn run_on_server(test: &'static str) {
+            SUITE.run(test);
+        }
 
         #[test]
         fn report() {
@@ -70,39 +55,6 @@ macro_rules! backend_tests {
         #[test]
         fn what_was_not_tested() {
             SUITE.print_untested();
-        }
-    };
-}
-
-/// Passes the deployment topics that need only a server and a client to a macro.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __suite_topics {
-    ([$($callback:tt)+]) => {
-        $crate::__deployment_topic! { [$($callback)+] interruptions }
-        $crate::__deployment_topic! { [$($callback)+] connections }
-        $crate::__deployment_topic! { [$($callback)+] late_copies }
-        $crate::__deployment_topic! { [$($callback)+] distance }
-        $crate::__deployment_topic! { [$($callback)+] slowness }
-        $crate::__deployment_topic! { [$($callback)+] capacity }
-        $crate::__deployment_topic! { [$($callback)+] silence }
-    };
-}
-
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __suite_tests {
-    ([] $($group:ident { $($case:ident $([$($need:ident)+])?)* })*) => {
-        $($crate::__suite_tests! { $group: $($case)* })*
-    };
-    ($group:ident: $($case:ident)*) => {
-        mod $group {
-            $(
-                #[test]
-                fn $case() {
-                    super::SUITE.run(concat!(module_path!(), "::", stringify!($case)));
-                }
-            )*
         }
     };
 }

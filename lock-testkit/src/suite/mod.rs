@@ -3,20 +3,18 @@
 //! | File | Job |
 //! |---|---|
 //! | `mod.rs` | the trait that the author of a store implements |
-//! | `macros.rs` | creates the tests, and finds out which traits the backend implements |
-//! | `runner.rs` | runs one test |
+//! | `macros.rs` | finds out which traits the backend implements |
+//! | `store.rs` | passes each case to the runner |
 //! | `server.rs` | starts, stops and stalls the server |
 //! | `fixture.rs` | the `Fixture` and the `Deployment` that are derived from the trait |
 //! | `profile.rs` | measures what the store and its hooks can do |
 //! | `untested.rs` | which tests do not apply, and what to add for them |
-//! | `advice.rs` | the rule behind each group of tests, and the usual cause of a failure |
 
-mod advice;
 mod fixture;
 mod macros;
 mod profile;
-mod runner;
 mod server;
+mod store;
 mod untested;
 
 use std::path::Path;
@@ -26,7 +24,7 @@ use std::time::Duration;
 use lock_core::{BackendError, LockBackend, LockKey};
 
 pub use macros::{Concrete, NoOperator, NoRecordBackend};
-pub use runner::{Store, Suite};
+pub use store::{Store, Suite};
 
 /// A store whose server is one program that listens on a TCP port. Pass the type to
 /// [`backend_tests!`](crate::backend_tests).

@@ -73,6 +73,11 @@ impl Profile {
             let (key, condition) = (new_key(), ForceCondition::new().with_label("nobody"));
             mends = is_supported(operator.force_release_if(&key, &condition).await);
             lists = is_supported(operator.list(key.as_str(), 1).await);
+            try_take(&*client, &key, &owner()).await;
+            let details = operator.details(&key).await;
+            let holder = details.ok().and_then(|mut details| details.holders.pop());
+            let lacks_age = mends && holder.is_some_and(|holder| holder.age.is_none());
+            gaps.extend(lacks_age.then_some(Gap::HolderAge));
         }
         let has_ability = |ability: &Ability| match ability {
             Ability::Mending | Ability::EachHolder if !mends => false,

@@ -5,9 +5,10 @@ use std::fmt::Write as _;
 use std::process::Command;
 
 use super::profile::Profile;
-use super::runner::Test;
 use crate::ability::Ability;
+use crate::case::Case;
 use crate::gap::Gap;
+use crate::table::{ROWS, is_group};
 
 /// Why a test does not apply.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -19,25 +20,28 @@ pub(super) struct Lack {
 
 const NOT_FOR_RECORDS: &str = "nothing to add: a `RecordBackend` does not have it";
 
-/// The first thing that `test` needs and the store lacks.
-pub(super) fn lack(profile: &Profile, test: &Test) -> Option<Lack> {
+/// The cases that need only a server and a client.
+pub(super) fn cases() -> impl Iterator<Item = &'static Case> {
+    let cases = ROWS.iter().map(|row| &row.case);
+    cases.filter(|case| !is_group(case.promise, &["operations"]))
+}
+
+/// The first thing that `case` needs and the store lacks.
+pub(super) fn lack(profile: &Profile, case: &Case) -> Option<Lack> {
     let lack_of_gap = |gap: &Gap| {
         profile.gaps.contains(gap).then(|| Lack {
             what: gap.to_string(),
             remedy: remedy_for_gap(*gap, profile.is_record_store),
         })
     };
-    if let Test::Conformance(case, _) = test {
-        if let Some(lack) = case.needs.iter().find_map(lack_of_gap) {
-            return Some(lack);
-        }
-        let is_missing = |ability: &Ability| !profile.abilities.contains(ability);
-        if let Some(ability) = case.ability().filter(is_missing) {
-            return Some(lack_of_ability(ability));
-        }
+    if let Some(lack) = case.needs.iter().find_map(lack_of_gap) {
+        return Some(lack);
     }
-    let path = test.path();
-    let (what, remedy) = match path.split_once("::")? {
+    let is_missing = |ability: &Ability| !profile.abilities.contains(ability);
+    if let Some(ability) = case.ability().filter(is_missing) {
+        return Some(lack_of_ability(ability));
+    }
+    let (what, remedy) = match (case.promise, case.test) {
         ("contract", _) if !profile.is_record_store => (
             "`RecordBackend`",
             "if your backend wraps one, call its `check_contract` in a test",
@@ -49,12 +53,6 @@ pub(super) fn lack(profile: &Profile, test: &Test) -> Option<Lack> {
             "client that works on any runtime",
             "declare `Capabilities::any_runtime`, if no connection belongs to one runtime",
         ),
-        (_, "wakeups_arrive_again_after_a_silent_connection") => return lack_of_gap(&Gap::Wakeups),
-        (
-            _,
-            "a_distant_waiter_is_served_in_its_turn"
-            | "a_late_request_to_leave_the_queue_changes_no_held_lock",
-        ) if profile.gaps.contains(&Gap::Order) => return lack_of_gap(&Gap::Order),
         ("late_copies", _) if !profile.traffic.is_readable => (
             "protocol with keys and owners in plain text",
             "connect without TLS or compression, if the store allows that",
@@ -88,6 +86,7 @@ const fn remedy_for_gap(gap: Gap, is_record_store: bool) -> &'static str {
         Gap::Evict => "implement `TcpFixture::evict`",
         Gap::Expire => "implement `TcpFixture::expire`",
         Gap::Obstruct => "implement `TcpFixture::obstruct`",
+        Gap::HolderAge => "return it from `ForceRelease::details`, if the store knows it",
         Gap::ForceRelease => "implement `ForceRelease`",
         Gap::Restart
         | Gap::Stop
@@ -126,14 +125,14 @@ fn lack_of_ability(ability: Ability) -> Lack {
 
 /// A line for each thing that the store lacks.
 pub(super) fn summary(profile: &Profile) -> String {
-    let (all, mut counts) = (Test::all(), BTreeMap::<Lack, usize>::new());
-    for lack in all.iter().filter_map(|test| lack(profile, test)) {
+    let mut counts = BTreeMap::<Lack, usize>::new();
+    for lack in cases().filter_map(|case| lack(profile, case)) {
         *counts.entry(lack).or_default() += 1;
     }
     let untested: usize = counts.values().sum();
     let mut text = format!(
         "\nNot tested: {untested} of {} cases do not apply, although they count as passed.\n",
-        all.len()
+        cases().count()
     );
     for (Lack { what, remedy }, count) in counts {
         let _ = writeln!(text, "{count:>4}  no {what}: {remedy}");

@@ -21,13 +21,7 @@ impl<const LATENCY: u64> Fixture for Honest<LATENCY> {
         Gap::CutConnections,
         Gap::Processes,
     ];
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
 
     async fn start() -> Self {
         Self(in_order().with_latency(Duration::from_millis(LATENCY)))
@@ -75,13 +69,7 @@ impl Fixture for Watched {
         Gap::CutConnections,
         Gap::Processes,
     ];
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
 
     async fn start() -> Self {
         let store = in_order();
@@ -130,8 +118,9 @@ mod observed {
 
 mod near {
     lock_testkit::conformance!(super::Honest<0>);
+    lock_testkit::extended_conformance!(super::Honest<0>);
 }
 
 mod far {
-    lock_testkit::conformance!(super::Honest<150>);
+    lock_testkit::backend_tests!(fixture = super::Honest<150>);
 }

@@ -15,17 +15,7 @@ impl<const DECLARED: bool> Fixture for Least<DECLARED> {
     type Backend = Scripted;
     const PAUSED: bool = true;
     const GAPS: &[Gap] = if DECLARED { Gap::ALL } else { &[] };
-    const ALSO: &[Ability] = if DECLARED {
-        &[]
-    } else {
-        &[
-            Ability::Shared,
-            Ability::Counted,
-            Ability::Mending,
-            Ability::EachHolder,
-            Ability::PastLoss,
-        ]
-    };
+    const ALSO: &[Ability] = if DECLARED { &[] } else { Ability::ALL };
 
     async fn start() -> Self {
         Self(least())

@@ -10,6 +10,7 @@
 
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod broken;
+mod busy_client;
 mod conformance;
 mod faulty;
 mod gaps;
@@ -27,4 +28,5 @@ mod server;
 mod summary;
 mod tcp_proxy;
 mod threaded;
+mod turns;
 mod verdicts;

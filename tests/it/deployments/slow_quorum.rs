@@ -33,7 +33,7 @@ impl Deployment for Mixed {
     }
 }
 
-lock_testkit::deployment_cases!(Mixed: slowness);
+lock_testkit::backend_tests!(deployment = Mixed, only slowness);
 
 #[tokio::test]
 async fn a_shutdown_that_succeeds_leaves_no_entry_at_the_slowest_store() {

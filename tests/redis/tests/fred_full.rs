@@ -17,9 +17,9 @@ use fred::client;
 use support::fixture::Deployed;
 
 mod on_a_client {
-    lock_testkit::conformance!(super::Deployed<crate::fred::given::Given<false>>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::fred::given::Given<false>>);
 }
 
 mod on_a_pool {
-    lock_testkit::conformance!(super::Deployed<crate::fred::given::Given<true>>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::fred::given::Given<true>>);
 }

@@ -19,5 +19,5 @@ mod external {
     use crate::fred::given::Given;
     use crate::support::fixture::Networked;
 
-    lock_testkit::deployment_cases!(Networked<Given<false>>: late_copies);
+    lock_testkit::backend_tests!(deployment = Networked<Given<false>>, only late_copies);
 }

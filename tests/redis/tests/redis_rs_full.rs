@@ -17,9 +17,9 @@ use redis_rs::client;
 use support::fixture::Deployed;
 
 mod a_manager {
-    lock_testkit::conformance!(super::Deployed<crate::redis_rs::given::Managed>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::redis_rs::given::Managed>);
 }
 
 mod a_multiplexed_connection {
-    lock_testkit::conformance!(super::Deployed<crate::redis_rs::given::Multiplexed>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::redis_rs::given::Multiplexed>);
 }

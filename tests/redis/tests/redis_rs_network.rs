@@ -19,5 +19,5 @@ mod external {
     use crate::redis_rs::given::Managed;
     use crate::support::fixture::Networked;
 
-    lock_testkit::deployment_cases!(Networked<Managed>: late_copies);
+    lock_testkit::backend_tests!(deployment = Networked<Managed>, only late_copies);
 }

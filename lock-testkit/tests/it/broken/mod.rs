@@ -39,13 +39,7 @@ impl<const PAUSED: bool> Fixture for BrokenStore<PAUSED> {
     type Backend = Broken;
     const PAUSED: bool = PAUSED;
     const GAPS: &[Gap] = &[Gap::Processes];
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
 
     async fn start() -> Self {
         Self(Broken::new(FLAW.get()))

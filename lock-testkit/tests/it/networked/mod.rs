@@ -99,11 +99,7 @@ impl Deployment for Tiny {
 }
 
 mod no_flaw {
-    lock_testkit::deployment_cases!(
-        super::Tiny: connections, addresses, failover, passwords, late_copies, distance, slowness,
-        refusals, capacity, silence, latency, demotion, broken_node, restore, misconfiguration,
-        users, interruptions
-    );
+    lock_testkit::backend_tests!(deployment = super::Tiny);
 }
 
 /// Checks that `case` fails with these flaws, and that its message contains `verdict`. A `|`

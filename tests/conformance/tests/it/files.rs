@@ -17,13 +17,7 @@ struct Files {
 
 impl Fixture for Files {
     type Backend = FileBackend;
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     // There is no server, and no connection.
     const GAPS: &[Gap] = &[Gap::Stop, Gap::Stall, Gap::CutConnections];
 
@@ -90,5 +84,4 @@ impl Fixture for Files {
     }
 }
 
-lock_testkit::conformance!(Files);
-lock_testkit::extended_conformance!(Files);
+lock_testkit::backend_tests!(fixture = Files);

@@ -19,5 +19,4 @@ impl Deployment for Plain {
     }
 }
 
-lock_testkit::conformance!(Deployed<Plain>);
-lock_testkit::extended_conformance!(Deployed<Plain>);
+lock_testkit::backend_tests!(fixture = Deployed<Plain>);

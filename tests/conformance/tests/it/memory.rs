@@ -31,13 +31,7 @@ impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
         times => PassingOn::at_most(times),
     };
     // The store has only locks, and ends with its process. There are no connections.
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = &[
         Gap::SurvivesRestart,
         Gap::Obstruct,
@@ -98,18 +92,17 @@ impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
 }
 
 mod paused {
-    lock_testkit::conformance!(super::Memory<true>);
-    lock_testkit::extended_conformance!(super::Memory<true>);
+    lock_testkit::backend_tests!(fixture = super::Memory<true>);
 }
 
 mod without_hand_off {
-    lock_testkit::conformance!(super::Memory<true, 0>);
+    lock_testkit::backend_tests!(fixture = super::Memory<true, 0>);
 }
 
 mod with_long_hand_off {
-    lock_testkit::conformance!(super::Memory<true, { super::ENDLESS }>);
+    lock_testkit::backend_tests!(fixture = super::Memory<true, { super::ENDLESS }>);
 }
 
 mod real_time {
-    lock_testkit::conformance!(super::Memory<false>);
+    lock_testkit::backend_tests!(fixture = super::Memory<false>);
 }

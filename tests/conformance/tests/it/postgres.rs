@@ -11,5 +11,4 @@ impl Kind for Direct {
     }
 }
 
-lock_testkit::conformance!(Postgres<Direct>);
-lock_testkit::extended_conformance!(Postgres<Direct>);
+lock_testkit::backend_tests!(fixture = Postgres<Direct>);

@@ -11,5 +11,5 @@ mod valkey_with_delifeq {
     use crate::setups::native::Native;
     use crate::support::fixture::Networked;
 
-    lock_testkit::deployment_cases!(Networked<Native<false>>: late_copies);
+    lock_testkit::backend_tests!(deployment = Networked<Native<false>>, only late_copies);
 }

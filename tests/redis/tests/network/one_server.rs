@@ -4,7 +4,6 @@ use std::convert::Infallible;
 use std::sync::Mutex;
 
 use lock_testkit::deployment::{self, Password, User, UserChange};
-use lock_testkit::deployment_cases;
 
 use crate::support::fixture::{Deployment, Networked, url_at};
 use crate::support::*;
@@ -111,20 +110,29 @@ impl<const RESP: u8> deployment::Deployment for Defaults<RESP> {
 }
 
 mod resp2 {
-    super::deployment_cases!(super::Defaults<2>: connections, passwords, broken_node);
+    lock_testkit::backend_tests!(
+        deployment = super::Defaults<2>,
+        only connections, passwords, broken_node
+    );
 }
 
 mod resp3 {
-    super::deployment_cases!(
-        super::Defaults<3>: connections, passwords, slowness, refusals, capacity, silence, latency,
-        broken_node, restore, misconfiguration, users
+    lock_testkit::backend_tests!(
+        deployment = super::Defaults<3>,
+        except late_copies, distance, addresses, failover, demotion
     );
 }
 
 mod patient_resp2 {
-    super::deployment_cases!(super::Networked<super::Patient<2>>: late_copies);
+    lock_testkit::backend_tests!(
+        deployment = super::Networked<super::Patient<2>>,
+        only late_copies
+    );
 }
 
 mod patient_resp3 {
-    super::deployment_cases!(super::Networked<super::Patient<3>>: late_copies, distance);
+    lock_testkit::backend_tests!(
+        deployment = super::Networked<super::Patient<3>>,
+        only late_copies, distance
+    );
 }

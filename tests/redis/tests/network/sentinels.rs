@@ -1,6 +1,6 @@
 //! The deployment cases that need several addresses for one primary, which only Sentinel has.
 
-use lock_testkit::{deployment, deployment_cases};
+use lock_testkit::deployment;
 
 use crate::support::fixture::url_at;
 use crate::support::*;
@@ -58,8 +58,8 @@ impl<const STAYS_WRITABLE: bool> deployment::Deployment for Sentinels<STAYS_WRIT
     }
 }
 
-deployment_cases!(Sentinels<false>: addresses, failover);
+lock_testkit::backend_tests!(deployment = Sentinels<false>, only addresses, failover);
 
 mod stays_writable {
-    super::deployment_cases!(super::Sentinels<true>: demotion);
+    lock_testkit::backend_tests!(deployment = super::Sentinels<true>, only demotion);
 }

@@ -33,10 +33,10 @@ mod sentinel {
         }
     }
 
-    lock_testkit::deployment_cases!(Monitored<true>: late_copies);
+    lock_testkit::backend_tests!(deployment = Monitored<true>, only late_copies);
 
     mod defaults {
-        lock_testkit::deployment_cases!(super::Monitored<false>: slowness);
+        lock_testkit::backend_tests!(deployment = super::Monitored<false>, only slowness);
     }
 }
 
@@ -101,9 +101,9 @@ mod cluster {
         }
     }
 
-    lock_testkit::deployment_cases!(Relayed<true>: late_copies);
+    lock_testkit::backend_tests!(deployment = Relayed<true>, only late_copies);
 
     mod defaults {
-        lock_testkit::deployment_cases!(super::Relayed<false>: slowness);
+        lock_testkit::backend_tests!(deployment = super::Relayed<false>, only slowness);
     }
 }

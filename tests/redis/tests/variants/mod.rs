@@ -3,45 +3,45 @@
 use crate::support::fixture::Deployed;
 
 mod cluster {
-    lock_testkit::conformance!(super::Deployed<crate::setups::cluster::Cluster>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::cluster::Cluster>);
 }
 
 mod cluster_with_tls {
-    lock_testkit::conformance!(super::Deployed<crate::setups::tls_nodes::Cluster>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::tls_nodes::Cluster>);
 }
 
 mod resp2_with_minimum_permissions {
-    lock_testkit::conformance!(super::Deployed<crate::setups::settings::LeastRights>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::settings::LeastRights>);
 }
 
 mod persistent_without_handoff {
-    lock_testkit::conformance!(super::Deployed<crate::setups::settings::KeepsData>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::settings::KeepsData>);
 }
 
 mod replicas {
-    lock_testkit::conformance!(super::Deployed<crate::setups::replicas::Replicated>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::replicas::Replicated>);
 }
 
 mod sentinel {
-    lock_testkit::conformance!(super::Deployed<crate::setups::sentinel::Sentinel>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::sentinel::Sentinel>);
 }
 
 mod tls {
-    lock_testkit::conformance!(super::Deployed<crate::setups::tls::Tls>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::tls::Tls>);
 }
 
 mod valkey_cluster {
-    lock_testkit::conformance!(super::Deployed<crate::setups::valkey::Cluster>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::valkey::Cluster>);
 }
 
 mod valkey_cluster_without_scripts {
-    lock_testkit::conformance!(super::Deployed<crate::setups::native::Cluster>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::native::Cluster>);
 }
 
 mod valkey_with_delifeq {
-    lock_testkit::conformance!(super::Deployed<crate::setups::native::Native<false>>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::native::Native<false>>);
 }
 
 mod valkey_with_emulated_delex {
-    lock_testkit::conformance!(super::Deployed<crate::setups::native::Native<true>>);
+    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::native::Native<true>>);
 }

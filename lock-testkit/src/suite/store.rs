@@ -1,4 +1,4 @@
-//! Runs the tests of [`backend_tests!`](crate::backend_tests).
+//! Passes the cases of a [`TcpFixture`] to the runner.
 
 use std::io::Write as _;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,17 +13,13 @@ use lock_core::{BackendError, ForceRelease, LockBackend, LockKey};
 use super::fixture::{Deployed, Served};
 use super::profile::{Profile, RecordFacts};
 use super::server::Server;
-use super::{TcpFixture, advice, untested};
-use crate::case::Case;
-use crate::cases::{CASES, Function, function_of};
+use super::{TcpFixture, untested};
 use crate::child_processes::{ChildContext, set_current_test};
-use crate::deployment::{self, Servers};
+use crate::deployment::Servers;
 use crate::erased::Erased;
-use crate::extended;
 use crate::gap::Gap;
-use crate::protocol;
-use crate::run::block_on;
-use crate::skip::not_applicable_as;
+use crate::runner::{self, Plan, block_on};
+use crate::table::{self, Function};
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -67,42 +63,6 @@ impl Store {
     }
 }
 
-/// One test of the suite.
-#[derive(Clone, Copy)]
-pub(super) enum Test {
-    Contract,
-    Conformance(Case, Function),
-    Deployment(deployment::Case),
-}
-
-impl Test {
-    pub(super) fn all() -> Vec<Self> {
-        let mut all = vec![Self::Contract];
-        let conformance = CASES.iter().map(|case| (*case, function_of(*case)));
-        let cases = conformance.chain(extended::ALL.iter().copied());
-        all.extend(cases.map(|(case, function)| Self::Conformance(case, function)));
-        macro_rules! add {
-            ($topic:ident: $($case:ident)+) => {
-                all.extend(
-                    [$(concat!(stringify!($topic), "::", stringify!($case))),+]
-                        .map(|name| Self::Deployment(deployment::Case::named(name))),
-                );
-            };
-        }
-        crate::__suite_topics! { [add] }
-        all
-    }
-
-    /// `group::name`, as the macro names the test.
-    pub(super) fn path(&self) -> String {
-        match self {
-            Self::Contract => "contract::the_record_store_keeps_its_contract".to_owned(),
-            Self::Conformance(case, _) => case.path(),
-            Self::Deployment(case) => case.to_string(),
-        }
-    }
-}
-
 /// What the tests of one store share.
 #[derive(Debug)]
 pub struct Suite {
@@ -132,54 +92,53 @@ impl Suite {
     pub fn run(&'static self, full_path: &'static str) {
         let _running = self.running.read().unwrap_or_else(PoisonError::into_inner);
         set_current_test(full_path);
-        let is_named = |test: &Test| full_path.ends_with(&format!("::{}", test.path()));
-        let test = Test::all().into_iter().find(is_named);
-        let test = test.unwrap_or_else(|| panic!("there is no case for {full_path}"));
+        runner::run(
+            &table::row(full_path).case,
+            || true,
+            || self.plan(full_path),
+        );
+    }
+
+    fn plan(&'static self, test: &'static str) -> Result<Plan<'static>, String> {
+        let row = table::row(test);
         let store = &self.store;
-        let path = test.path();
-        if let (Some(child), Test::Conformance(_, function)) = (ChildContext::from_env(), test) {
+        if let (Some(child), Function::Fixture(function)) = (ChildContext::from_env(), row.function)
+        {
             let fixture = Served::in_child_process(store, &child.address());
-            return block_on(&path, false, function(Erased::new(fixture)));
-        }
-        if protocol::is_left_out(&path) {
-            return not_applicable_as(path, protocol::LEFT_OUT);
+            return Ok(Plan::new(&row.case, function(Erased::new(fixture, test))));
         }
         let (server, profile) = self.shared();
-        if let Some(lack) = untested::lack(profile, &test) {
-            return not_applicable_as(
-                path,
-                format_args!("the store or its fixture has no {}", lack.what),
-            );
+        if let Some(lack) = untested::lack(profile, &row.case) {
+            return Err(format!("the store or its fixture has no {}", lack.what));
         }
         let port = server.port();
-        let run = async {
-            match test {
-                Test::Contract => {
+        let mut plan = Plan::new(&row.case, async move {
+            match row.function {
+                Function::Contract => {
                     let violation = (store.contract_violation)(port).await;
                     if let Some(violation) = violation.expect("a client connects") {
                         panic!("{violation}");
                     }
                 }
-                Test::Conformance(case, function) => {
-                    let fixture = Served::for_case(store, profile, port, &case).await;
-                    function(Erased::new(fixture)).await;
+                Function::Fixture(function) => {
+                    let fixture = Served::for_case(store, profile, port, &row.case).await;
+                    function(Erased::new(fixture, test)).await;
                 }
-                Test::Deployment(case) => {
-                    let deployed = Deployed::new(store, profile, port);
-                    (case.function)(Servers::new(deployed)).await;
+                Function::Deployment(function) => {
+                    function(Servers::new(Deployed::new(store, profile, port))).await;
                 }
             }
-        };
-        let _advice = advice::OnFailure::new(&path, profile.is_record_store);
-        block_on(&path, false, Box::pin(run));
+        });
+        plan.is_record_store = profile.is_record_store;
+        Ok(plan)
     }
 
     /// Prints each test, and why it does not apply.
     pub fn print_report(&'static self) {
         let (_, profile) = self.shared();
         println!("| Test | |\n|---|---|");
-        for test in Test::all() {
-            match untested::lack(profile, &test) {
+        for test in untested::cases() {
+            match untested::lack(profile, test) {
                 None => println!("| `{}` | tested |", test.path()),
                 Some(lack) => println!("| `{}` | **skipped**: no {} |", test.path(), lack.what),
             }

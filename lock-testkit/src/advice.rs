@@ -3,10 +3,10 @@
 use std::thread;
 
 /// Prints the advice for a test if it is dropped during a panic.
-pub(super) struct OnFailure(Option<String>);
+pub(crate) struct OnFailure(Option<String>);
 
 impl OnFailure {
-    pub(super) fn new(path: &str, is_record_store: bool) -> Self {
+    pub(crate) fn new(path: &str, is_record_store: bool) -> Self {
         Self(advice(path, is_record_store))
     }
 }
@@ -180,19 +180,13 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{CASES, Case, extended};
+    use crate::table::{ROWS, is_group};
 
     #[test]
     fn each_case_has_advice() {
-        let extended = extended::ALL.iter().map(|(case, _)| case);
-        let mut paths: Vec<_> = CASES.iter().chain(extended).map(Case::path).collect();
-        macro_rules! add {
-            ($topic:ident: $($case:ident)+) => {
-                paths.extend([$(format!("{}::{}", stringify!($topic), stringify!($case))),+]);
-            };
-        }
-        crate::__suite_topics! { [add] }
-        for path in paths {
+        let cases = ROWS.iter().map(|row| row.case);
+        for case in cases.filter(|case| !is_group(case.promise, &["contract", "operations"])) {
+            let path = case.path();
             assert!(advice(&path, true).is_some(), "{path}");
         }
     }

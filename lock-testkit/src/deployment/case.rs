@@ -1,0 +1,82 @@
+//! The description of one deployment case.
+
+use std::fmt;
+
+use super::{Deployment, Servers};
+use crate::load::Load;
+use crate::runner::{self, Plan};
+use crate::table::{self, Function, ROWS, Row};
+
+/// One deployment case. It prints itself as `topic::name`.
+#[derive(Debug, Clone, Copy)]
+pub struct Case(&'static Row);
+
+impl Case {
+    /// The cases of the topics `connections`, `addresses`, `failover`, `passwords`, `late_copies`
+    /// and `distance`.
+    pub fn all() -> impl Iterator<Item = Self> {
+        let topics = "connections addresses failover passwords late_copies distance";
+        topics.split(' ').flat_map(Self::of_topic)
+    }
+
+    /// The cases of the topics `slowness` and `refusals`.
+    pub fn opt_in() -> impl Iterator<Item = Self> {
+        Self::of_topic("slowness").chain(Self::of_topic("refusals"))
+    }
+
+    /// The cases of every topic.
+    ///
+    /// **Warning:** A later version may add cases that your store fails.
+    pub fn of_every_topic() -> impl Iterator<Item = Self> {
+        ROWS.iter().filter_map(Self::of_row)
+    }
+
+    fn of_topic(topic: &str) -> impl Iterator<Item = Self> {
+        Self::of_every_topic().filter(move |Self(row)| row.case.promise == topic)
+    }
+
+    fn of_row(row: &'static Row) -> Option<Self> {
+        matches!(row.function, Function::Deployment(_)).then_some(Self(row))
+    }
+
+    /// The case `topic::name`.
+    ///
+    /// # Panics
+    ///
+    /// If there is none.
+    #[must_use]
+    pub fn named(name: &str) -> Self {
+        let case = table::find(name).and_then(Self::of_row);
+        case.unwrap_or_else(|| panic!("there is no deployment case {name}"))
+    }
+
+    /// Starts a deployment of type `D`, and runs this case on a runtime of its own.
+    ///
+    /// # Panics
+    ///
+    /// If the backend breaks the case's promise, or the case takes longer than two minutes.
+    pub fn run<D: Deployment>(self) {
+        let Function::Deployment(function) = self.0.function else {
+            unreachable!("`of_row` has checked it");
+        };
+        let topic = self.0.case.promise;
+        runner::run(&self.0.case, D::is_here, || {
+            if let Some((_, reason)) = D::GAPS.iter().find(|(gap, _)| *gap == topic) {
+                return Err((*reason).to_owned());
+            }
+            let mut plan = Plan::new(&self.0.case, async move {
+                function(Servers::new(D::start().await)).await;
+            });
+            if D::SLOW && topic == "late_copies" {
+                plan.load = Load::Heavy;
+            }
+            Ok(plan)
+        });
+    }
+}
+
+impl fmt::Display for Case {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.case.path())
+    }
+}
