@@ -17,21 +17,4 @@ impl Kind for WithoutListener {
     }
 }
 
-macro_rules! cases_of_waiters {
-    ([] $($group:ident $cases:tt)*) => { $(cases_of_waiters!($group $cases);)* };
-    (waiting $cases:tt) => { cases_of_waiters!(run waiting $cases); };
-    (shared $cases:tt) => { cases_of_waiters!(run shared $cases); };
-    (counted $cases:tt) => { cases_of_waiters!(run counted $cases); };
-    ($other:ident $cases:tt) => {};
-    (run $group:ident { $($case:ident $([$($need:ident)+])?)* }) => {$(
-        #[test]
-        fn $case() {
-            lock_testkit::run_case::<Postgres<WithoutListener>, _>(
-                lock_testkit::case!($group $case $([$($need)+])?),
-                lock_testkit::cases::$group::$case,
-            );
-        }
-    )*};
-}
-
-lock_testkit::for_each_case! { [cases_of_waiters] }
+lock_testkit::backend_tests!(fixture = Postgres<WithoutListener>, only waiting, shared, counted);

@@ -17,13 +17,7 @@ impl<const FULL: bool> Fixture for SlowRecords<FULL> {
     const PAUSED: bool = true;
     const RECORD_STORE: bool = true;
     const RESOLUTION: Duration = Duration::from_millis(if FULL { 2000 } else { 500 });
-    const ALSO: &[Ability] = &[
-        Ability::Shared,
-        Ability::Counted,
-        Ability::Mending,
-        Ability::EachHolder,
-        Ability::PastLoss,
-    ];
+    const ALSO: &[Ability] = Ability::ALL;
     const GAPS: &[Gap] = {
         let all: &[Gap] = &[
             Gap::Clock,
@@ -82,10 +76,9 @@ impl<const FULL: bool> Fixture for SlowRecords<FULL> {
 }
 
 mod with_clock_and_watch {
-    lock_testkit::conformance!(super::SlowRecords<true>);
-    lock_testkit::extended_conformance!(super::SlowRecords<true>);
+    lock_testkit::backend_tests!(fixture = super::SlowRecords<true>);
 }
 
 mod with_swaps_only {
-    lock_testkit::conformance!(super::SlowRecords<false>);
+    lock_testkit::backend_tests!(fixture = super::SlowRecords<false>);
 }

@@ -20,6 +20,7 @@ use super::{
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
+use crate::gap::Gap;
 use crate::stall;
 use crate::sweep::drive;
 
@@ -429,7 +430,8 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
                 let again = answered(&frozen, again).await;
                 assert!(matches!(again, Attempt::Busy(_)), "the lock is held");
                 // Behind a pooler, a store can have a queue but no wake-ups.
-                subscribed.ok()
+                let has_wakeups = !fixture.constants().has_gap(&Gap::Wakeups);
+                has_wakeups.then(|| subscribed.expect("a subscription is confirmed"))
             };
             // All of them must be queued while the lock is still held.
             let all = (0..scaled(50, 500)).take_while(|_| !is_out_of_time(start, HOLD / 4));
