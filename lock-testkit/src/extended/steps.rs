@@ -188,8 +188,11 @@ impl<'a> Comparison<'a> {
         (request.waits, request.max_silence) = (waits || waiter.is_some(), HOLD);
         request.park_for = waiter.map(|_| Duration::from_millis(1));
         let answer = self.clients[owner % 2].try_acquire(request).await?;
-        let is_next =
-            self.holders[owner].is_some() || from.is_some() || self.has_room(owner, limit);
+        // A store may admit waiters one by one, even if the lock has room for all of them.
+        let is_behind = self.queue.first().is_some_and(|first| first.owner != owner);
+        let is_deferred = is_behind && matches!(answer, Attempt::Busy(_));
+        let is_admitted = self.has_room(owner, limit) && !is_deferred;
+        let is_next = self.holders[owner].is_some() || from.is_some() || is_admitted;
         let expected = is_next.then(|| self.model.try_acquire(&request));
         let tokens = match (answer, expected) {
             (Attempt::Granted(is), Some(Attempt::Granted(should))) => [is.fencing, should.fencing],
