@@ -29,6 +29,7 @@ script!(
     RENEW_ALL,
     lua!(
         "../../../../lock-redis-core/src/locks/lua",
+        "constants",
         "prelude",
         "renew"
     )
