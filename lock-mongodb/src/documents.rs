@@ -47,6 +47,9 @@ pub(crate) fn statement(
     }
 }
 
+/// A statement, with the key and the text that it writes.
+pub(crate) type Write = (Document, (LockKey, String));
+
 /// Sends statements in one command, and returns for each whether it was applied.
 ///
 /// The server only counts the statements that have found their version. If only some have, all are
@@ -54,9 +57,9 @@ pub(crate) fn statement(
 /// so each statement is sent once.
 pub(crate) async fn write(
     server: &Server,
-    statements: Vec<Document>,
+    writes: Vec<Write>,
 ) -> Result<Vec<Result<BatchOutcome<()>, BackendError>>, BackendError> {
-    let count = statements.len();
+    let (statements, records): (Vec<Document>, Vec<_>) = writes.into_iter().unzip();
     let command = doc! {
         "update": &server.url().collection,
         "updates": statements,
@@ -66,26 +69,30 @@ pub(crate) async fn write(
     };
     let answer = server.command(command, WRITING).await?;
     check_durable(&answer)?;
-    outcomes(&answer, count)
+    outcomes(&answer, &records)
 }
 
-/// The outcome of each statement, from the response to an `update` command with `count` statements.
+/// The outcome of each statement, from the response to the `update` command for `records`.
 fn outcomes(
     answer: &Document,
-    count: usize,
+    records: &[(LockKey, String)],
 ) -> Result<Vec<Result<BatchOutcome<()>, BackendError>>, BackendError> {
     let applied = answer.get_i32("n").map_err(|_| strange_answer())?;
     let applied = usize::try_from(applied).map_err(|_| strange_answer())?;
     let errors = answer.get_array("writeErrors").into_iter().flatten();
     let errors = errors.map(|error| (number(error, "index"), number(error, "code")));
     let errors: HashMap<_, _> = errors.collect();
-    let without_error = BatchOutcome::counted(applied, count.saturating_sub(errors.len()), ());
+    let sent = (0..)
+        .zip(records)
+        .filter(|(index, _)| !errors.contains_key(index))
+        .map(|(_, (key, text))| (key, text.as_str()));
+    let without_error = BatchOutcome::counted(applied, sent, ());
     let result = |index| match errors.get(&index) {
         None => Ok(without_error.clone()),
         Some(&DUPLICATE_KEY) => Ok(WriteOutcome::Rejected.into()),
         Some(&code) => Err(from_code(code)),
     };
-    Ok((0..).take(count).map(result).collect())
+    Ok((0..).take(records.len()).map(result).collect())
 }
 
 /// Fails if the user may not create a document. It writes nothing.
@@ -196,7 +203,8 @@ mod tests {
         for (applied, expected) in [(0, Rejected), (1, InDoubt), (2, Applied(()))] {
             let duplicate = doc! { "index": 1, "code": DUPLICATE_KEY };
             let response = doc! { "n": applied, "writeErrors": [duplicate] };
-            let outcomes = outcomes(&response, 3).unwrap().into_iter();
+            let records = ["a", "b", "c"].map(|key| (LockKey::new(key).unwrap(), String::new()));
+            let outcomes = outcomes(&response, &records).unwrap().into_iter();
             let outcomes = Vec::from_iter(outcomes.map(|result| result.unwrap().outcome));
             assert_eq!(outcomes, [expected, Rejected, expected]);
         }

@@ -14,7 +14,6 @@ use lock_core::backend::{BackendError, Capabilities, LockKey, Wakeups};
 use lock_record::{
     BatchOutcome, Draft, FeedWakeups, RecordStore, Stamp, Stored, WriteOutcome, random_version,
 };
-use mongodb::bson::Document;
 use tokio::sync::OnceCell;
 
 use crate::changes::Changes;
@@ -38,7 +37,7 @@ pub(crate) struct Store {
     /// Set once the collection has passed its check.
     checked: OnceCell<()>,
     reads: Batches<(), LockKey, Option<Stored<i64>>>,
-    writes: Batches<(), Document, BatchOutcome<()>>,
+    writes: Batches<(), documents::Write, BatchOutcome<()>>,
 }
 
 impl Store {
@@ -94,10 +93,10 @@ async fn read_batch(
 async fn write_batch(
     server: Server,
     (): (),
-    statements: Vec<Document>,
+    writes: Vec<documents::Write>,
 ) -> Vec<Result<BatchOutcome<()>, BackendError>> {
-    let count = statements.len();
-    let results = documents::write(&server, statements).await;
+    let count = writes.len();
+    let results = documents::write(&server, writes).await;
     results.unwrap_or_else(|error| vec![Err(error); count])
 }
 
@@ -144,12 +143,13 @@ impl RecordStore for Store {
     ) -> Result<BatchOutcome<i64>, BackendError> {
         let version = random_version()?.cast_signed();
         let statement = documents::statement(key, expected.copied(), version, draft);
+        let write = (statement, (key.clone(), draft.text.to_owned()));
         let outcome = self.when_ready(async {
             if draft.text.len() > MAX_BATCHED_BYTES {
-                let mut results = documents::write(&self.server, vec![statement]).await?;
+                let mut results = documents::write(&self.server, vec![write]).await?;
                 return results.remove(0);
             }
-            let answer = self.writes.join((), statement, &self.server, write_batch);
+            let answer = self.writes.join((), write, &self.server, write_batch);
             answer.ok_or_else(no_runtime)?.await
         });
         Ok(outcome.await?.with_version(version))

@@ -234,7 +234,10 @@ impl Table {
             is_reserved: reply.insert_id != 0,
         };
         let applied = usize::try_from(reply.changed).unwrap_or(usize::MAX);
-        Ok(BatchOutcome::counted(applied, writes.len(), version))
+        let sent = writes
+            .iter()
+            .map(|write| (&write.key, write.record.as_str()));
+        Ok(BatchOutcome::counted(applied, sent, version))
     }
 
     fn insert(&self, writes: &[Write], version: u64) -> String {

@@ -49,7 +49,7 @@ struct Rejection {
     write: OwnWrite,
     /// Whether the store knows that it has applied no copy of the write.
     is_certain: bool,
-    tally: Option<Tally>,
+    tally: Option<Arc<Tally>>,
 }
 
 impl<S: RecordStore> RecordBackend<S> {
@@ -83,7 +83,7 @@ impl<S: RecordStore> RecordBackend<S> {
         let mut doubted_base = None;
         let mut removed = HashSet::new();
         // The tally of our last write, if its batch was partly applied.
-        let mut tally: Option<Tally> = None;
+        let mut tally: Option<Arc<Tally>> = None;
         while lost < MAX_ROUNDS {
             let is_guess = guess.is_some();
             let view = match guess.take() {
@@ -91,12 +91,9 @@ impl<S: RecordStore> RecordBackend<S> {
                 None => self.read(key, &refused.writes).await?,
             };
             let ids = &view.record.writes;
-            let is_last_applied = refused
-                .writes
-                .last()
-                .is_some_and(|own| ids.contains(&own.id));
-            if is_last_applied && let Some(tally) = tally.take() {
-                tally.confirm();
+            let batched = tally.as_deref().zip(refused.writes.last());
+            if let Some((tally, write)) = batched {
+                tally.record_read(&write.id, &view.record);
             }
             if let Some(index) = refused.writes.iter().position(|own| ids.contains(&own.id)) {
                 return Ok(refused.answers.swap_remove(index));
@@ -108,14 +105,13 @@ impl<S: RecordStore> RecordBackend<S> {
             let may_be_applied = doubted_base.as_ref().is_some_and(|id| !ids.contains(id))
                 && !view.owners().any(|owner| removed.contains(owner));
             match purpose {
-                Purpose::Force if may_be_applied && !is_rejected(tally.take()).await => break,
+                Purpose::Force if may_be_applied && !self.is_rejected(batched).await => break,
                 // With fewer IDs, none was pushed out: the record was deleted and the lock lost.
                 Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => {
                     let doubt = DoubtfulRelease::new(self.store.address());
-                    doubt.resolve(is_rejected(tally.take()).await)?;
+                    doubt.resolve(self.is_rejected(batched).await)?;
                 }
-                // The other writers of the batch must not wait for our next round.
-                _ => drop(tally.take()),
+                _ => {}
             }
             let is_new = view.version.is_none() && matches!(purpose, Purpose::Attempt);
             let is_own = match purpose {
@@ -195,6 +191,15 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
+    /// Whether the other writes of its batch prove that a write in doubt was rejected.
+    async fn is_rejected(&self, batched: Option<(&Tally, &OwnWrite)>) -> bool {
+        let Some((tally, write)) = batched else {
+            return false;
+        };
+        // The other writers get as long again as this write and its read took.
+        Box::pin(tally.proves_rejection(&self.store, write.asked.elapsed())).await
+    }
+
     /// The cached view, if a write against it is likely to succeed. That saves the read.
     fn guess(&self, key: &LockKey, purpose: Purpose<'_>) -> Option<Arc<View<S::Version>>> {
         let view = lock(&self.views).get(key).cloned()?;
@@ -264,14 +269,6 @@ impl<S: RecordStore> RecordBackend<S> {
         let view = Arc::new(View::new(record, version, span, previous, own_writes));
         views.set(key, Arc::clone(&view));
         view
-    }
-}
-
-/// Whether the other writes of its batch prove that a write in doubt was rejected.
-async fn is_rejected(tally: Option<Tally>) -> bool {
-    match tally {
-        Some(tally) => tally.proves_rejection().await,
-        None => false,
     }
 }
 

@@ -1,7 +1,7 @@
 //! Writes that share a request, on a server that only counts those that it applies.
 
 use async_trait::async_trait;
-use futures_util::future::join_all;
+use futures_util::future::{join, join_all};
 use lock_core::BackendErrorKind::{self, Unknown};
 use lock_core::Ownership::{self, Absent, Held};
 use lock_core::backend::kit::Batches;
@@ -11,7 +11,7 @@ use lock_core::{
 use lock_record::{BatchOutcome, Draft, RecordBackend, RecordStore, Stored};
 use tokio::time::{sleep, timeout};
 
-use crate::sim::{SECOND, Sim, USUAL};
+use crate::sim::{MS, SECOND, Sim, USUAL};
 
 /// The key, the expected version and the text.
 type Write = (LockKey, Option<String>, String);
@@ -32,7 +32,8 @@ async fn send(sim: Sim, (): (), writes: Vec<Write>) -> Vec<Result<BatchOutcome<(
             two_turns(&sim, key).await;
         }
     }
-    vec![Ok(BatchOutcome::counted(applied, writes.len(), ())); writes.len()]
+    let sent = writes.iter().map(|(key, _, text)| (key, text.as_str()));
+    vec![Ok(BatchOutcome::counted(applied, sent, ())); writes.len()]
 }
 
 #[async_trait]
@@ -43,7 +44,11 @@ impl RecordStore for Counting {
         if key.as_str() == "slow" {
             sleep(SECOND).await;
         }
-        self.sim.read(key).await
+        let stored = self.sim.read(key).await?;
+        if key.as_str() == "unreadable" && stored.is_some() {
+            return Err(BackendError::transient("down"));
+        }
+        Ok(stored)
     }
 
     async fn write(
@@ -74,12 +79,8 @@ async fn two_turns(sim: &Sim, key: &LockKey) {
     }
 }
 
-/// Releases a lost lock and then the held lock `other` in one batch. Each release is dropped after
-/// its number of `seconds`, and its result is then `None`.
-async fn release_with(
-    other: &str,
-    seconds: [u32; 2],
-) -> Vec<Option<Result<Ownership, BackendErrorKind>>> {
+/// An owner that has lost its first lock, and holds the lock `other`.
+async fn lost_and_held(other: &str) -> (RecordBackend<Counting>, Owner, [LockKey; 2]) {
     let sim = Sim::new(USUAL, 1);
     let backend = RecordBackend::new(Counting {
         sim: sim.clone(),
@@ -94,6 +95,16 @@ async fn release_with(
     sim.backend(0).force_release(&keys[0]).await.unwrap();
     two_turns(&sim, &keys[0]).await;
     sim.state().silent_key = Some("silent".to_owned());
+    (backend, owner, keys)
+}
+
+/// Releases a lost lock and then the held lock `other` in one batch. Each release is dropped after
+/// its number of `seconds`, and its result is then `None`.
+async fn release_with(
+    other: &str,
+    seconds: [u32; 2],
+) -> Vec<Option<Result<Ownership, BackendErrorKind>>> {
+    let (backend, owner, keys) = lost_and_held(other).await;
     let releases = keys.iter().zip(seconds).map(async |(key, seconds)| {
         let result = timeout(seconds * SECOND, backend.release(key, &owner)).await;
         Some(result.ok()?.map_err(|error| error.kind()))
@@ -113,12 +124,30 @@ async fn an_overwritten_release_is_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_writer_leaves_the_doubt() {
-    let results = release_with("silent", [10, 5]).await;
-    assert_eq!(results, [Some(Err(Unknown)), None]);
+async fn a_failed_read_leaves_the_doubt() {
+    assert_eq!(
+        release_with("unreadable", [10, 10]).await,
+        [Some(Err(Unknown)); 2]
+    );
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_release_waits_for_the_other_reads() {
     assert_eq!(release_with("silent", [5, 10]).await, [None, None]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_does_not_wait_for_a_writer_that_is_not_polled_or_was_dropped() {
+    for (other, expected) in [("held", Ok(Absent)), ("hot", Err(Unknown))] {
+        for is_kept in [true, false] {
+            let (backend, owner, [lost, other]) = lost_and_held(other).await;
+            let mut neighbour = backend.release(&other, &owner);
+            let mut release = backend.release(&lost, &owner);
+            let sending = join(&mut neighbour, &mut release);
+            timeout(MS, sending).await.unwrap_err();
+            let _neighbour = is_kept.then_some(neighbour);
+            let result = timeout(SECOND, release).await.unwrap();
+            assert_eq!(result.map_err(|error| error.kind()), expected);
+        }
+    }
 }
