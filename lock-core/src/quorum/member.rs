@@ -98,6 +98,16 @@ struct Release {
 }
 
 impl Release {
+    fn new(member: Arc<Member>, id: Id) -> Self {
+        let attempt = lock(&member.missed).take_attempt(&id);
+        Self {
+            member,
+            id,
+            attempt,
+            is_settled: attempt == Delivery::NotApplied,
+        }
+    }
+
     async fn send(&mut self) -> Result<Ownership, BackendError> {
         let (member, (key, owner)) = (&self.member, &self.id);
         let response = member.send(member.backend.release(key, owner)).await;
@@ -270,15 +280,8 @@ impl Member {
         key: LockKey,
         owner: Owner,
     ) -> impl Future<Output = Result<Ownership, BackendError>> {
-        let id = (key, owner);
-        let attempt = lock(&self.missed).take_attempt(&id);
         // Outside the future, which may be dropped before its first poll.
-        let mut release = Release {
-            member: self,
-            id,
-            attempt,
-            is_settled: attempt == Delivery::NotApplied,
-        };
+        let mut release = Release::new(self, (key, owner));
         async move {
             release.member.check_backlog(MAX_BACKLOG_FOR_ENTRIES)?;
             let answer = release.send().await;
@@ -299,26 +302,48 @@ impl Member {
         }
     }
 
-    /// Gives up as soon as the member is unresponsive, so that a dead one delays no shutdown.
+    /// Gives up as soon as the member fails or is unresponsive. If it has gone silent since its
+    /// last response, that takes a second: until then, it may only be slow.
     async fn repeat_missed_releases(self: &Arc<Self>) {
         if self.health.time_to_answer().is_zero() {
             return;
         }
-        let mut missed = lock(&self.missed).take_releases().into_iter();
-        let mut is_idle = true;
-        loop {
-            let timeout = self.health.time_to_answer();
-            if timeout.is_zero() || is_idle && missed.as_slice().is_empty() {
+        let missed = lock(&self.missed).take_releases();
+        let Some((first, rest)) = missed.split_first() else {
+            return;
+        };
+        // The first release shows whether the member is still up, without a backoff. One error may
+        // only mean that an idle connection has broken.
+        let mut probe = Release::new(Arc::clone(self), first.clone());
+        self.finish_later(async move {
+            if probe.send().await.is_err() {
+                drop(probe.send().await);
+            }
+        });
+        if !self.becomes_idle().await || self.health.is_failing() {
+            return;
+        }
+        for releases in rest.chunks(MAX_BACKLOG) {
+            for (key, owner) in releases {
+                self.finish_later(Arc::clone(self).release(key.clone(), owner.clone()));
+            }
+            if !self.becomes_idle().await {
                 return;
             }
-            if is_idle {
-                for (key, owner) in missed.by_ref().take(MAX_BACKLOG) {
-                    self.finish_later(Arc::clone(self).release(key, owner));
-                }
+        }
+    }
+
+    /// Waits for the background requests. Returns `false` once the member is unresponsive.
+    async fn becomes_idle(&self) -> bool {
+        loop {
+            let timeout = self.health.time_to_answer();
+            if timeout.is_zero() {
+                return false;
             }
-            is_idle = timer::timeout(timeout, boxed(self.background.idle()))
-                .await
-                .is_some();
+            let idle = boxed(self.background.idle());
+            if timer::timeout(timeout, idle).await.is_some() {
+                return true;
+            }
         }
     }
 

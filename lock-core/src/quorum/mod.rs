@@ -117,7 +117,7 @@ use wakeups::QuorumWakeups;
 /// | whether a holder has a majority depends on stores that do not respond | `status` returns a transient error |
 /// | a store is slow | a call waits for it only if the result depends on it. Its requests continue in the background, and [`Locks::shutdown`](crate::Locks::shutdown) waits for them |
 /// | a store does not respond | it gets at most about 2,000 requests in 5 s, and further requests go only to the other stores. A shutdown can take its whole limit of 5 s |
-/// | a store has missed releases | a shutdown repeats them if the store has responded again. Otherwise the entries expire with their ttl, and the shutdown can still return `true` |
+/// | a store has missed releases | a shutdown repeats them if the store has responded again, and waits a second for a store that has gone silent since. Without a response, the entries expire with their ttl, and the shutdown can still return `true` |
 /// | a minority of the stores fails | locks and `status` work. With the feature `tracing`, the log warns about each failing store once a minute |
 ///
 /// # What it cannot do

@@ -3,6 +3,7 @@
 use super::members::all_ops;
 use super::*;
 use lock_testkit::{Effect, Op};
+use std::time::Duration;
 use tokio::time::sleep;
 
 async fn lock_once(locks: &Locks, number: u32) {
@@ -91,4 +92,45 @@ async fn no_release_is_repeated_for_an_entry_that_was_never_created_or_has_expir
         assert!(locks.shutdown().await);
         assert_eq!(count(&stores[2], Op::Release), releases);
     }
+}
+
+/// The third store has missed three releases, and has responded since.
+async fn recovered(stores: &[Scripted]) -> Locks {
+    let locks = Locks::new(quorum(stores));
+    stores[2]
+        .on(Op::Release)
+        .always(Effect::FailBefore(refused()));
+    for number in 0..3 {
+        lock_once(&locks, number).await;
+    }
+    sleep(2 * SECOND).await;
+    stores[2].on(Op::Release).clear();
+    lock_once(&locks, 3).await;
+    sleep(SECOND).await;
+    assert_eq!(stores[2].entries().len(), 3);
+    locks
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_that_has_died_unnoticed_causes_a_delay_only_if_it_is_silent() {
+    for (effect, delay) in [
+        (Effect::FailBefore(refused()), Duration::ZERO),
+        (Effect::HangBefore, SECOND),
+    ] {
+        let stores = stores(3);
+        let locks = recovered(&stores).await;
+        all_ops(&stores[2], &effect);
+        let (is_done, took) = timed(locks.shutdown()).await;
+        assert!(is_done && took < delay + SLACK, "{took:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_store_whose_connection_has_broken_unnoticed_is_clean() {
+    let stores = stores(3);
+    let locks = recovered(&stores).await;
+    stores[2]
+        .on(Op::Release)
+        .next(Effect::FailBefore(refused()));
+    assert_clean_shutdown(&locks, &stores[2]).await;
 }
