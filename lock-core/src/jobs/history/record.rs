@@ -5,6 +5,7 @@
 //! `ID OUTCOME TIME DURATION PER NAME [LABEL]`, with milliseconds for both times, as in
 //! `3fa85f6457170 exit:3 1806195605000 1200 day 2027-03-28 web-1:4711`. The ID has twelve random
 //! digits, which all records of one run share, and then the number of the attempt to write it.
+//! The attempts of a start begin at [`FIRST_START_ATTEMPT`], and those of a result at 0.
 //!
 //! Unlike a note, a record is replaced. So its owner is derived from its label, and any client can
 //! take it over or release it.
@@ -25,6 +26,9 @@ pub(super) const FAILURE: &str = "failure";
 pub(super) const START: &str = "start";
 
 const RUN_DIGITS: usize = 12;
+
+/// The number of the first attempt to write a start. Version 0.1.5 and older use only 0 to 2.
+pub(super) const FIRST_START_ATTEMPT: u32 = 3;
 
 /// Version 0.1.3 ignores a record with an unknown outcome, but not one with more digits in its ID.
 /// So a run that was held too long is stored as `lost`, with these digits before the attempt.
@@ -124,6 +128,16 @@ impl Record {
         record.event.outcome = outcome;
         record
     }
+}
+
+/// Whether version 0.1.5 or an older one has written this `start`.
+pub(super) fn is_from_old_version(start: &Holder) -> bool {
+    let label = start.label.as_deref().unwrap_or_default();
+    let attempt = label
+        .chars()
+        .nth(RUN_DIGITS)
+        .and_then(|digit| digit.to_digit(16));
+    attempt.is_some_and(|attempt| attempt < FIRST_START_ATTEMPT)
 }
 
 /// The owner of the record with this label.

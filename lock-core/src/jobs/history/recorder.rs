@@ -15,7 +15,9 @@ use futures_util::future::{join, select, try_join_all};
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::no_result::ReportOptions;
-use super::record::{FAILURE, Record, Records, START, SUCCESS, owner_with};
+use super::record::{
+    FAILURE, FIRST_START_ATTEMPT, Record, Records, START, SUCCESS, is_from_old_version, owner_with,
+};
 use crate::api::lock::DistributedLock;
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::backend::kit::Backoff;
@@ -212,11 +214,14 @@ impl Writer {
         }
         let write = async {
             // After a conflict with another writer, a skip gives up, but a start retries.
-            let is_written = self.swap(START, stored_at(START), record, 0).await?;
+            let is_written = self
+                .swap(START, stored_at(START), record, FIRST_START_ATTEMPT)
+                .await?;
             if is_written || is_skip {
                 return Ok(is_written);
             }
-            for attempt in 1..ATTEMPTS {
+            for retry in 1..ATTEMPTS {
+                let attempt = FIRST_START_ATTEMPT.saturating_add(retry);
                 let stored = self.read(START).await?;
                 if self.swap(START, stored.as_ref(), record, attempt).await? {
                     return Ok(true);
@@ -243,9 +248,13 @@ impl Writer {
             Ok(())
         };
         let (written, kept) = join(write, keep_last).await;
+        // In a shutdown, an old version gives up its result if that conflicts with the failure
+        // above. Its graceful stop then looks like a crash.
+        let may_have_stopped = stored_at(START).is_some_and(is_from_old_version);
         // Several machines can skip at the same time, but only one replaces the record.
         if let Some(start) = dead_run
             && may_report
+            && !may_have_stopped
             && (!is_skip || matches!(written, Ok(true)))
         {
             self.report_no_result(start);
