@@ -116,22 +116,40 @@ async fn a_full_standard_error_does_not_block_the_runtime() {
 
 #[test]
 fn queued_lines_appear_in_order_when_standard_error_has_room_again() {
+    assert_queued_lines_appear(|| std::io::stdin().lines().for_each(drop));
+}
+
+#[test]
+fn the_end_of_a_thread_waits_for_its_queued_lines() {
+    assert_queued_lines_appear(|| {});
+}
+
+#[test]
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+fn an_exit_waits_for_the_queued_lines() {
+    assert_queued_lines_appear(|| std::process::exit(0));
+}
+
+fn assert_queued_lines_appear(end_of_child: fn()) {
     let Some(mut child) = child() else {
         warn("first");
         warn("second");
         println!("queued");
-        return std::io::stdin().lines().for_each(drop);
+        return end_of_child();
     };
     let (reader, writer) = full_stream();
     reader.set_read_timeout(Some(MINUTE)).unwrap();
     let stdout = tempfile::NamedTempFile::new().unwrap();
     child.stdin(Stdio::piped()).stdout(stdout.reopen().unwrap());
-    let mut child = child.stderr(writer).spawn().unwrap();
+    // The command is dropped with its end of the stream, so that the reader notices an exit.
+    let mut child = { child }.stderr(writer).spawn().unwrap();
     eventually_blocking("the lines are queued", || {
         std::fs::read_to_string(&stdout)
             .unwrap()
             .contains("queued\n")
     });
+    // A child that does not wait exits in this time.
+    std::thread::sleep(Duration::from_millis(200));
     let lines = BufReader::new(reader).lines().map(Result::unwrap);
     let lines: Vec<_> = lines.filter(|line| !line.is_empty()).take(2).collect();
     assert_eq!(

@@ -2,6 +2,9 @@
 //!
 //! A thread does the writing. The caller waits for it, because the program may exit next. If that
 //! wait times out, no caller waits again until the thread has written all queued lines.
+//!
+//! A thread that has left a line in the queue waits once more when it ends. That delays the end of
+//! its runtime and, where the system runs such destructors, its exit from the program.
 
 use std::collections::VecDeque;
 use std::io::{self, Write as _};
@@ -12,6 +15,7 @@ use std::{fs::File, os::fd::AsFd as _};
 use std::{process, thread};
 
 use crate::runtime::mutex::lock;
+use crate::runtime::spawner::END_LIMIT;
 
 /// How long a caller waits for its line. A busy machine must be able to run the thread by then.
 const TIMEOUT: Duration = Duration::from_millis(250);
@@ -25,12 +29,34 @@ static QUEUE: Mutex<Option<Queue>> = Mutex::new(None);
 /// Notified when the thread has written all lines.
 static DRAINED: Condvar = Condvar::new();
 
+thread_local! {
+    static AT_EXIT: FlushOnDrop = const { FlushOnDrop };
+}
+
 struct Queue {
     lines: VecDeque<String>,
     /// The process of the thread. A forked child does not have the threads of its parent.
     process: u32,
     /// Whether a caller's wait has timed out.
     is_blocked: bool,
+    /// Whether the wait at the end of a thread has timed out. No further thread waits then.
+    is_abandoned: bool,
+}
+
+/// Blocks the thread that drops it until all lines are written, at most for [`END_LIMIT`].
+struct FlushOnDrop;
+
+impl Drop for FlushOnDrop {
+    fn drop(&mut self) {
+        let is_pending = |queue: &Queue| queue.process == process::id() && !queue.is_abandoned;
+        let waited = DRAINED.wait_timeout_while(lock(&QUEUE), END_LIMIT, |slot| {
+            slot.as_ref().is_some_and(is_pending)
+        });
+        let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
+        if let Some(queue) = slot.as_mut() {
+            queue.is_abandoned = true;
+        }
+    }
 }
 
 /// Prints `line`, which must end with a newline.
@@ -48,18 +74,20 @@ pub(crate) fn print(line: String) {
         lines: VecDeque::new(),
         process,
         is_blocked: false,
+        is_abandoned: false,
     });
     if queue.lines.len() == MAX_QUEUED {
         queue.lines.pop_front();
     }
     queue.lines.push_back(line);
-    if queue.is_blocked {
-        return;
+    if !queue.is_blocked {
+        let waited = DRAINED.wait_timeout_while(slot, TIMEOUT, |slot| slot.is_some());
+        (slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
     }
-    let waited = DRAINED.wait_timeout_while(slot, TIMEOUT, |slot| slot.is_some());
-    let (mut slot, _) = waited.unwrap_or_else(PoisonError::into_inner);
     if let Some(queue) = slot.as_mut() {
         queue.is_blocked = true;
+        // The first access registers the destructor.
+        let _ = AT_EXIT.try_with(|_| ());
     }
 }
 
