@@ -1,15 +1,22 @@
 //! Counting the sentinels' votes for the primary.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
+
+/// How many primaries are remembered to recognise a deployment.
+const MAX_PRIMARIES: usize = 16;
 
 /// The last response of each sentinel.
 ///
 /// A sentinel that fails keeps its vote until another one changes its response. So only a failover
 /// moves the client. An outdated sentinel cannot win just because the up-to-date ones have failed.
 pub(super) struct Votes {
+    /// The number of configured sentinels. The learned ones have the later indexes.
+    configured: usize,
+    /// The primaries that the learned sentinels have named, newest first.
+    learned_primaries: VecDeque<Address>,
     /// The ID of the sentinel at each index. Indexes with the same ID are addresses of one
     /// sentinel, and share one vote.
     sentinels: BTreeMap<usize, String>,
@@ -28,6 +35,8 @@ pub(super) struct Votes {
 impl Votes {
     pub(super) fn new(sentinels: usize) -> Self {
         Self {
+            configured: sentinels,
+            learned_primaries: VecDeque::new(),
             sentinels: (0..sentinels)
                 .map(|index| (index, index.to_string()))
                 .collect(),
@@ -43,8 +52,25 @@ impl Votes {
         self.period
     }
 
-    /// Sets the ID of `sentinel`, and adds the sentinel if it is new.
-    pub(super) fn identify(&mut self, sentinel: usize, id: String) {
+    /// Sets the ID of `sentinel`, which names `primary`, and adds the sentinel if it is new.
+    ///
+    /// If a configured address now leads to an unknown sentinel with an unknown primary, it has
+    /// moved to another deployment. New clients follow it, so the learned sentinels lose their
+    /// votes. A sentinel that names a former primary is only outdated.
+    pub(super) fn identify(&mut self, sentinel: usize, id: String, primary: &Address) {
+        if !self.learned_primaries.contains(primary) {
+            if sentinel >= self.configured {
+                self.learned_primaries.push_front(primary.clone());
+                self.learned_primaries.truncate(MAX_PRIMARIES);
+            } else if self.named.contains_key(&sentinel)
+                && self.sentinels.values().all(|known| *known != id)
+            {
+                self.learned_primaries.clear();
+                for learned in self.sentinels.split_off(&self.configured).into_keys() {
+                    self.remove(learned);
+                }
+            }
+        }
         self.sentinels.insert(sentinel, id);
     }
 
@@ -65,9 +91,9 @@ impl Votes {
         named.is_some_and(|(_, changes)| *changes == self.changes)
     }
 
-    /// Whether one of the first `count` sentinels has ever named a primary.
-    pub(super) fn has_heard_from_first(&self, count: usize) -> bool {
-        self.named.range(..count).next().is_some()
+    /// Whether a configured sentinel has ever named a primary.
+    pub(super) fn has_heard_from_configured(&self) -> bool {
+        self.named.range(..self.configured).next().is_some()
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {

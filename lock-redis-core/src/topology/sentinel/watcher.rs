@@ -173,9 +173,8 @@ impl<C: Client> State<C> {
         if let Some(first) = configured.first() {
             // The response of a configured sentinel is needed to recognise a stranger.
             let mut votes = self.votes.subscribe();
-            let heard = votes.wait_for(|votes| {
-                votes.have_all_failed() || votes.has_heard_from_first(configured.len())
-            });
+            let heard = votes
+                .wait_for(|votes| votes.have_all_failed() || votes.has_heard_from_configured());
             drop(tokio::time::timeout(first.probe_timeout, heard).await);
         }
         let mut indexes = configured.len()..;
@@ -207,7 +206,7 @@ impl<C: Client> State<C> {
         let votes = self.votes.borrow();
         let is_unknown = match votes.id(index) {
             Some(known) => Some(known) != id,
-            None => votes.has_heard_from_first(self.question.sentinels.len()),
+            None => votes.has_heard_from_configured(),
         };
         is_unknown && !self.leaders.borrow().contains(primary)
     }
@@ -247,7 +246,7 @@ impl<C: Client> State<C> {
                 match answer {
                     Ok(primary) => {
                         if let Some(id) = id {
-                            votes.identify(index, id);
+                            votes.identify(index, id, &primary);
                         }
                         votes.record_answer(index, primary);
                     }

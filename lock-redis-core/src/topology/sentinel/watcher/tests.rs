@@ -19,9 +19,14 @@ const SILENT: u16 = 0;
 const DOWN: u16 = 9;
 
 /// An in-memory sentinel: the port of the primary that it reports, and its round-trip time. The
-/// second field has the learned sentinels, whose port is their index.
+/// second field has the learned sentinels, whose port is their index. The third is a part of its
+/// ID.
 #[derive(Clone, Default)]
-struct Sentinel(Arc<Mutex<(u16, Duration)>>, Arc<Mutex<Vec<Self>>>);
+struct Sentinel(
+    Arc<Mutex<(u16, Duration)>>,
+    Arc<Mutex<Vec<Self>>>,
+    Arc<AtomicU32>,
+);
 
 impl Sentinel {
     async fn round_trip(&self) -> Result<u16, Failure> {
@@ -77,7 +82,7 @@ impl Client for Sentinel {
 impl Connection for Sentinel {
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
         if command == ["SENTINEL", "MYID"] {
-            return Ok(Reply::Text(format!("{:p}", self.0).into()));
+            return Ok(Reply::Text(format!("{:p} {:?}", self.0, self.2).into()));
         }
         let address = ["h".to_owned(), self.round_trip().await?.to_string()];
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))
@@ -152,6 +157,16 @@ impl Stage {
         for (sentinel, answer) in self.sentinels.iter().zip(answers) {
             *sentinel.0.lock().unwrap() = answer;
         }
+    }
+
+    /// Lets the first address lead to a new sentinel, which reports `port`.
+    async fn replace_first(&self, port: u16) {
+        let first = &self.sentinels[0];
+        first.0.lock().unwrap().0 = DOWN;
+        sleep(SECOND).await;
+        first.2.fetch_add(1, Ordering::Relaxed);
+        first.0.lock().unwrap().0 = port;
+        sleep(5 * SECOND).await;
     }
 
     /// What a new connection gets.
@@ -336,4 +351,29 @@ async fn learned_sentinels_that_never_agreed_count_only_if_no_configured_one_has
         sleep(10 * SECOND).await;
         assert!(!switch.has_happened(), "{first}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_client_follows_a_configured_address_to_another_deployment_and_back() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    sleep(SECOND).await;
+    for port in [2, 1] {
+        stage.replace_first(port).await;
+        assert_eq!(stage.leaders().await.unwrap().0, [server(port)]);
+    }
+    // The learned sentinels vote again.
+    stage.set([DOWN, 3, 3], Duration::ZERO);
+    sleep(SECOND).await;
+    assert_eq!(stage.leaders().await.unwrap().0, [server(3)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_configured_sentinel_that_names_a_former_primary_is_outvoted() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    sleep(SECOND).await;
+    stage.set([DOWN, 2, 2], Duration::ZERO);
+    sleep(SECOND).await;
+    let (_, switch) = stage.leaders().await.unwrap();
+    stage.replace_first(1).await;
+    assert!(!switch.has_happened());
 }
