@@ -140,6 +140,16 @@ impl Connector {
     /// Only Redis, PostgreSQL, MySQL, MongoDB and etcd take a password. The other stores never call
     /// `ask`.
     ///
+    /// To rotate a password, follow this order:
+    ///
+    /// 1. Add the new credentials on the server.
+    /// 2. Update the callback's source, or the command's `--password-file`.
+    /// 3. Drop the old credentials. On etcd, drop the old user, because revoking only its
+    ///    permissions does not make the client log in again.
+    ///
+    /// A holder keeps its lock if the new login succeeds within about half a ttl. A single call,
+    /// such as `try_acquire`, can fail in the meantime.
+    ///
     /// The callback's error becomes part of a [`Transient`](BackendErrorKind::Transient) error, so
     /// it must not contain a secret.
     pub fn with_credentials<R, E>(mut self, ask: impl Fn() -> R + Send + Sync + 'static) -> Self
