@@ -23,7 +23,7 @@ struct OneMember;
 
 impl Deployment for OneMember {
     type Backend = EtcdBackend;
-    const GAPS: &[(&str, &str)] = &[("latency", "a renewal takes several round trips")];
+    const TOPIC_GAPS: &[(&str, &str)] = &[("latency", "a renewal takes several round trips")];
     const ROUND_TRIPS: u32 = 3;
     // Three requests, and the control frames of HTTP/2.
     const WRITES_PER_RENEWAL: u32 = 7;

@@ -23,7 +23,7 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = KubernetesBackend;
-    const GAPS: &[(&str, &str)] = &[
+    const TOPIC_GAPS: &[(&str, &str)] = &[
         ("latency", "renewing many locks takes several round trips"),
         ("addresses", "a cluster has one address"),
         ("failover", "a cluster has no primary"),
@@ -115,7 +115,7 @@ struct WithoutTls {
 
 impl Deployment for WithoutTls {
     type Backend = KubernetesBackend;
-    const SLOW: bool = true;
+    const HAS_COSTLY_REQUESTS: bool = true;
 
     fn is_here() -> bool {
         server::is_here()

@@ -20,7 +20,7 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = MysqlBackend;
-    const GAPS: &[(&str, &str)] = &[
+    const TOPIC_GAPS: &[(&str, &str)] = &[
         ("latency", "renewing many locks takes several round trips"),
         ("addresses", "a URL has one host"),
     ];

@@ -18,7 +18,7 @@ struct OneServer(String);
 
 impl Deployment for OneServer {
     type Backend = ObjectStoreBackend;
-    const GAPS: &[(&str, &str)] = &[
+    const TOPIC_GAPS: &[(&str, &str)] = &[
         ("latency", "renewing many locks takes several round trips"),
         ("addresses", "a bucket has one address"),
         ("failover", "a bucket has no primary"),
@@ -26,7 +26,7 @@ impl Deployment for OneServer {
         ("passwords", "a client reads its key once"),
         ("users", "a client reads its key once"),
     ];
-    const SLOW: bool = true;
+    const HAS_COSTLY_REQUESTS: bool = true;
     const ROUND_TRIPS: u32 = 3;
     // The headers and the body.
     const WRITES_PER_RENEWAL: u32 = 2;

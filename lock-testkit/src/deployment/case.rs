@@ -61,13 +61,13 @@ impl Case {
         };
         let topic = self.0.case.promise;
         runner::run(&self.0.case, D::is_here, || {
-            if let Some((_, reason)) = D::GAPS.iter().find(|(gap, _)| *gap == topic) {
+            if let Some((_, reason)) = D::TOPIC_GAPS.iter().find(|(gap, _)| *gap == topic) {
                 return Err((*reason).to_owned());
             }
             let mut plan = Plan::new(&self.0.case, async move {
                 function(Servers::new(D::start().await)).await;
             });
-            if D::SLOW && topic == "late_copies" {
+            if D::HAS_COSTLY_REQUESTS && topic == "late_copies" {
                 plan.load = Load::Heavy;
             }
             Ok(plan)

@@ -103,11 +103,11 @@ pub trait Deployment: Sized + Send + Sync + 'static {
     type Backend: LockBackend;
 
     /// The topics that do not apply to the store, each with the reason. Default: none.
-    const GAPS: &'static [(&'static str, &'static str)] = &[];
+    const TOPIC_GAPS: &'static [(&'static str, &'static str)] = &[];
 
     /// Whether a request costs the store milliseconds of CPU time. The cases in [`late_copies`],
     /// which have many clients, then run one at a time. Default: `false`.
-    const SLOW: bool = false;
+    const HAS_COSTLY_REQUESTS: bool = false;
 
     /// How many round trips one operation takes, for the cases in [`slowness`]. Default: 1. A
     /// `RecordBackend` needs 4.
