@@ -44,7 +44,9 @@ types! {
 
 const _: [u32; 2] = [Network::ROUND_TRIPS, Network::WRITES_PER_RENEWAL];
 const _: bool = Network::TOKENS_OUTLAST_A_RESTORE;
-const _: Gap = Gap::Clock;
+const _: bool = Network::HAS_COSTLY_REQUESTS;
+const _: &[(&str, &str)] = Network::TOPIC_GAPS;
+const _: [Gap; 2] = [Gap::Clock, Gap::HolderAge];
 const _: WallClock = || Duration::ZERO;
 const _: fn(Case) = Case::run::<Network>;
 
@@ -236,6 +238,9 @@ macro_rules! cases {
         fn cases(servers: fn() -> Servers) {
             mod generated {
                 lock_testkit::deployment_cases!(crate::deployment::Network: $($topic),*);
+            }
+            mod selected {
+                lock_testkit::backend_tests!(deployment = crate::deployment::Network, only network);
             }
             $($(returns::<()>(lock_testkit::deployment::$topic::$case(servers()));)*)*
         }

@@ -33,6 +33,9 @@ fn extended<F: Fixture>(fixture: fn() -> F) {
     mod generated {
         lock_testkit::extended_conformance!(crate::fixture::Store);
     }
+    mod selected {
+        lock_testkit::backend_tests!(fixture = crate::fixture::Store, except in_a_busy_client);
+    }
     returns::<()>(cases::random_requests_get_the_answers_of_the_model(
         fixture(),
     ));

@@ -269,7 +269,7 @@ fn role_and_idle(backend: &dyn lock_core::LockBackend, key: &LockKey) {
 
 fields! {
     AcquireRequest<'_> { patience: Option<Duration>, }
-    Busy { is_queued: bool, }
+    Busy { is_queued: bool, may_park: bool, }
     Capabilities { merged_renewals: bool, }
 }
 

@@ -32,6 +32,7 @@ functions! {
     Election {
         spawn: fn(&Election) -> Candidate,
         with_ttl: fn(Election, Duration) -> Election,
+        with_takeover_delay: fn(Election, Duration) -> Election,
         with_renewal: fn(Election, RenewalPolicy) -> Election,
         with_metric_label: fn(Election, &'static str) -> Election,
         watch: fn(&Election) -> LeaderWatch,

@@ -27,6 +27,7 @@ types! {
     Ability: Copy, Eq, std::hash::Hash;
 }
 
+const _: &[Ability] = Ability::ALL;
 const _: [Ability; 5] = [
     Ability::Shared,
     Ability::Counted,

@@ -42,4 +42,7 @@ fn suites() {
     mod generated {
         lock_testkit::backend_tests!(crate::testkit::tcp_fixture::Server);
     }
+    mod selected {
+        lock_testkit::backend_tests!(server = crate::testkit::tcp_fixture::Server, only contract);
+    }
 }
