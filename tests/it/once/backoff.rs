@@ -29,28 +29,7 @@ async fn the_starts_are_spread_within_the_window_for_any_number_of_replicas() {
         println!("{count} replicas: {all:?}");
         assert!(matches!(all[..], [0, 60..=70, 840..=980]));
         let all = starts_of(count, 10 * SECOND).await;
-        assert!(
-            matches!(
-                (count, &all[..]),
-                (1, [0, 9, 9..=10]) | (3.., [0, 4..=5, 6..=8])
-            ),
-            "{count}: {all:?}"
-        );
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_short_window_does_not_use_up_the_starts_sooner_than_a_job_without_a_limit() {
-    // Without a limit, one replica starts after 0, 10 and 30 s, and two after 0, 0 and 10 s.
-    for (count, window, last) in [
-        (1, 11, 10),
-        (1, 31, 30),
-        (1, 40, 30),
-        (1, 59, 30),
-        (2, 12, 10),
-    ] {
-        let all = starts_of(count, window * SECOND).await;
-        assert!(all.len() == 3 && all[2] >= last, "{window}: {all:?}");
+        assert!(matches!(all[..], [0, 4..=5, 6..=8]), "{count}: {all:?}");
     }
 }
 

@@ -30,8 +30,7 @@ impl OncePer {
     /// period, or half of the time until the [latest start](Self::with_latest_start).
     ///
     /// A replica whose own run has failed waits a little longer, so that another one gets the next
-    /// start. It also keeps the pause of a job without a limit, for up to four minutes, or until a
-    /// second before the latest start. Single calls and version 0.1.5 do not wait for this backoff.
+    /// start. Single calls and version 0.1.5 do not wait for this backoff.
     ///
     /// At the limit, a call fails with [`LockError::TooManyStarts`], and the period is not done. A
     /// [repeated](Self::spawn) job logs an error, and runs again in the next period.

@@ -5,8 +5,7 @@
 //! left of the window at the earlier start.
 //!
 //! A replica that may be broken waits up to a quarter longer, within those bounds. Otherwise the
-//! replica with the lowest latency would get every start. After its own failure, a replica also
-//! pauses as in a job without a limit (`progress.rs`), which can be longer in a short window.
+//! replica with the lowest latency would get every start.
 
 use std::time::Duration;
 

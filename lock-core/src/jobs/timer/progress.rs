@@ -16,10 +16,6 @@ use crate::types::error::LockError;
 /// after a failed run, and the longest delay after a store error.
 pub(super) const LONGEST_SLEEP: Duration = Duration::from_secs(10);
 
-/// How long before the end of its window a job retries, if its pause would end later. An earlier
-/// retry would use up the starts during an outage that the job can survive.
-const LAST_RETRY_MARGIN: Duration = Duration::from_secs(1);
-
 pub(super) struct Progress {
     pub(super) period: Period,
     /// Whether the period is neither known to be done, nor left to `Unsettled`.
@@ -87,10 +83,7 @@ impl Progress {
         } else if job.max_starts.is_some() {
             // The shared backoff can pass during a long run. This pause counts from its end, and is
             // short enough to notice a reset.
-            let margin = LAST_RETRY_MARGIN.min(divide(window_left, 2));
-            pause
-                .min(window_left.saturating_sub(margin))
-                .min(LONGEST_INTERVAL)
+            pause.min(divide(window_left, 2)).min(LONGEST_INTERVAL)
         } else {
             pause
         });
