@@ -63,7 +63,8 @@ macro_rules! backend_tests {
 #[macro_export]
 macro_rules! conformance {
     ($fixture:ty) => {
-        $crate::backend_tests! { fixture = $fixture, only conformance }
+        type FixtureUnderTest = $fixture;
+        $crate::backend_tests! { fixture = FixtureUnderTest, only conformance }
     };
 }
 
@@ -72,7 +73,8 @@ macro_rules! conformance {
 #[macro_export]
 macro_rules! deployment_cases {
     ($deployment:ty: $($topic:ident),+ $(,)?) => {
-        $crate::backend_tests! { deployment = $deployment, only $($topic),+ }
+        type DeploymentUnderTest = $deployment;
+        $crate::backend_tests! { deployment = DeploymentUnderTest, only $($topic),+ }
     };
 }
 
