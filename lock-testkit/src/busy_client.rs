@@ -13,6 +13,11 @@ use lock_core::{
 
 use crate::cases::steps::{HOLD, owner};
 
+/// Whether the test with this path gets busy clients.
+pub(crate) fn is_used_by(test: &str) -> bool {
+    test.contains("::in_a_busy_client::")
+}
+
 #[derive(Debug)]
 pub(crate) struct BusyClient(pub(crate) Arc<dyn LockBackend>);
 
@@ -23,6 +28,7 @@ impl BusyClient {
         let me = owner();
         let (earlier, later) = tokio::join!(self.take(key, &me, 0..8), self.take(key, &me, 8..12));
         let ((), output, ()) = tokio::join!(
+            biased;
             self.release_all(earlier, &me),
             call,
             self.release_all(later, &me)

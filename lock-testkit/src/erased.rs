@@ -11,7 +11,7 @@ use lock_core::{
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
 };
 
-use crate::busy_client::BusyClient;
+use crate::busy_client::{self, BusyClient};
 use crate::fixture::{Constants, Fixture};
 
 /// A started fixture of any type.
@@ -25,7 +25,7 @@ impl Erased {
     /// `test` is the path of the test that gets the fixture.
     pub(crate) fn new(fixture: impl Fixture, test: &str) -> Self {
         Self {
-            has_busy_clients: test.contains("::in_a_busy_client::"),
+            has_busy_clients: busy_client::is_used_by(test),
             constants: fixture.constants(),
             fixture: Box::new(fixture),
         }

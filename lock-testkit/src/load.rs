@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, RwLock};
 
+use crate::busy_client;
 use crate::case::Case;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -35,9 +36,10 @@ impl Load {
         }
     }
 
-    pub(crate) fn on_slow_store(case: &Case) -> Self {
+    pub(crate) fn on_slow_store(case: &Case, test: &str) -> Self {
         let needs_server = |need| matches!(need, &Gap::Restart | &Gap::Stall);
-        if has_many_requests(case) || case.needs.iter().any(needs_server) {
+        let is_heavy = has_many_requests(case) || busy_client::is_used_by(test);
+        if is_heavy || case.needs.iter().any(needs_server) {
             Self::HeavyOnSlowStore
         } else {
             Self::LightOnSlowStore

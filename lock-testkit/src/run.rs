@@ -29,7 +29,9 @@ impl Case {
         let Function::Fixture(function) = table::row(test).function else {
             panic!("{self} is not a case for a fixture");
         };
-        run_case(self, |fixture: F| function(Erased::new(fixture, test)));
+        run_test(self, test, |fixture: F| {
+            function(Erased::new(fixture, test))
+        });
     }
 }
 
@@ -47,6 +49,14 @@ impl Case {
 /// - if the backend does not declare a capability that the case needs, and the fixture does not
 ///   declare it as a gap, or declares it as an ability
 pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnOnce(F) -> Fut) {
+    run_test(case, &case.path(), body);
+}
+
+fn run_test<F: Fixture, Fut: Future<Output = ()>>(
+    case: Case,
+    test: &str,
+    body: impl FnOnce(F) -> Fut,
+) {
     const {
         // The cases wait for an entry to expire for at most ten seconds.
         assert!(
@@ -81,7 +91,7 @@ pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnO
         plan.is_paused = F::PAUSED;
         plan.is_record_store = F::RECORD_STORE;
         if F::SLOW {
-            plan.load = Load::on_slow_store(&case);
+            plan.load = Load::on_slow_store(&case, test);
         }
         Ok(plan)
     });

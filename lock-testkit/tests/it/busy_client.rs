@@ -29,6 +29,7 @@ impl LockBackend for Batching {
     }
 
     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        tokio::task::yield_now().await;
         let is_in_batch = self.releases.fetch_add(1, Ordering::SeqCst) > 0;
         let found = self.store.release(key, owner).await?;
         self.releases.fetch_sub(1, Ordering::SeqCst);
