@@ -28,8 +28,8 @@ impl Deployment for OneServer {
         ("addresses", "a cluster has one address"),
         ("failover", "a cluster has no primary"),
         ("demotion", "a cluster has no primary"),
-        ("passwords", "the credentials come from files"),
-        ("users", "the credentials come from files"),
+        ("passwords", "the store has no `with_credentials`"),
+        ("users", "the store has no `with_credentials`"),
     ];
     const ROUND_TRIPS: u32 = 3;
 

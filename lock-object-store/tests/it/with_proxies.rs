@@ -23,8 +23,8 @@ impl Deployment for OneServer {
         ("addresses", "a bucket has one address"),
         ("failover", "a bucket has no primary"),
         ("demotion", "a bucket has no primary"),
-        ("passwords", "a client reads its key once"),
-        ("users", "a client reads its key once"),
+        ("passwords", "the store has no `with_credentials`"),
+        ("users", "the store has no `with_credentials`"),
     ];
     const HAS_COSTLY_REQUESTS: bool = true;
     const ROUND_TRIPS: u32 = 3;
