@@ -73,7 +73,8 @@ pub async fn a_stale_guard_leaves_the_next_holder_alone<F: Fixture>(fixture: F) 
         } else {
             let (asked, released) = (Moment::now(), late.release().await);
             if !is_late(&released, asked) {
-                assert_eq!(released.ok(), Some(Released::TakenOver));
+                let found = released.as_ref().ok();
+                assert_eq!(found, Some(&Released::TakenOver), "{released:?}");
             }
         }
         assert!(next.is_held());
