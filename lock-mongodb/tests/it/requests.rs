@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use lock_core::{
-    AcquireRequest, Attempt, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError,
-    LockKey, Locks, Owner, Ownership, Renew, RenewRequest,
+    AcquireRequest, Attempt, BackendErrorKind, LockBackend as _, LockError, LockKey, Locks, Owner,
+    Ownership, Renew, RenewRequest,
 };
 use lock_mongodb::MongodbBackend;
 use lock_testkit::eventually;

@@ -166,7 +166,7 @@ impl Stage {
         sleep(SECOND).await;
         first.2.fetch_add(1, Ordering::Relaxed);
         first.0.lock().unwrap().0 = port;
-        sleep(5 * SECOND).await;
+        sleep(SECOND.saturating_mul(5)).await;
     }
 
     /// What a new connection gets.
