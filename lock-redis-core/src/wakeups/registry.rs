@@ -38,10 +38,6 @@ struct State {
     /// The channels with an active subscription. Some have no waiters, and are kept because another
     /// wait for the same lock often follows.
     active: HashSet<String>,
-    /// The subscriptions that have had no waiters since the last call of `mark_unused`.
-    unused: HashSet<String>,
-    /// Whether there has been a new waiter since the last call of `take_was_used`.
-    was_used: bool,
     /// The last wake-ups for waiters that are not registered yet, because the reply to their
     /// attempt arrived after the wake-up.
     early: VecDeque<u64>,
@@ -166,35 +162,20 @@ impl<C: Client> WakeupRegistry<C> {
         std::mem::take(&mut self.state().active)
     }
 
-    /// Records that `channel` has a new waiter. Returns whether its subscription is active. The
-    /// waiter must be registered already, so that the subscription cannot end as unused afterwards.
-    fn reuse(&self, channel: &str) -> bool {
+    /// Forgets those of `channels` that have no waiters, and returns them.
+    pub(super) fn take_unused(&self, channels: &HashSet<String>) -> Vec<String> {
         let mut state = self.state();
-        state.was_used = true;
-        state.unused.remove(channel);
-        state.active.contains(channel)
-    }
-
-    /// Whether there has been a new waiter since the last call.
-    pub(super) fn take_was_used(&self) -> bool {
-        std::mem::take(&mut self.state().was_used)
-    }
-
-    /// Marks the subscriptions without waiters.
-    pub(super) fn mark_unused(&self) {
-        let mut state = self.state();
-        let active = state.active.iter();
-        let unused = active.filter(|channel| !self.waiters.contains(channel));
-        state.unused = unused.cloned().collect();
-    }
-
-    /// Forgets the subscriptions that have had no waiters since they were marked, and returns them.
-    pub(super) fn take_unused(&self) -> Vec<String> {
-        let mut state = self.state();
-        let marked = std::mem::take(&mut state.unused);
         let is_unused =
-            |channel: &String| marked.contains(channel) && !self.waiters.contains(channel);
+            |channel: &String| channels.contains(channel) && !self.waiters.contains(channel);
         state.active.extract_if(is_unused).collect()
+    }
+
+    /// The subscriptions without waiters.
+    pub(super) fn unused(&self) -> HashSet<String> {
+        let state = self.state();
+        let unused = state.active.iter();
+        let unused = unused.filter(|channel| !self.waiters.contains(channel));
+        unused.cloned().collect()
     }
 
     /// Whether there are more than `most` subscriptions without waiters. Takes constant time, but
@@ -228,9 +209,6 @@ impl<C: Client> WakeupRegistry<C> {
         let is_idle = self.waiters.is_empty();
         if is_idle {
             state.task = None;
-            // A waiter that still found an active subscription would start no new task.
-            state.active.clear();
-            state.unused = HashSet::new();
         }
         is_idle
     }
@@ -271,10 +249,9 @@ impl<C: Client> Registration<C> {
 
     /// Returns when the subscriptions are active.
     pub(super) async fn confirm(&self) -> Result<(), BackendError> {
-        let channels = self.channels.iter();
-        let missing = channels.filter(|channel| !self.registry.reuse(channel));
+        let confirmed = self.channels.iter();
         let confirmed =
-            missing.map(|channel| boxed(subscriptions::confirm(&self.registry, channel)));
+            confirmed.map(|channel| boxed(subscriptions::confirm(&self.registry, channel)));
         try_join_all(confirmed).await?;
         if self.subscription.data().number.is_none() {
             // The caller attempts to acquire the lock next, so earlier wake-ups can be discarded.

@@ -6,7 +6,7 @@
 //! lost message delays a waiter but never blocks it: whenever messages may have been lost, waiters
 //! are woken to retry.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -108,6 +108,7 @@ impl<C: Client> Task<C> {
                     let session = Session {
                         task: &mut self,
                         subscriber,
+                        unused: HashSet::new(),
                         retry: None,
                     };
                     session.run(events).await
@@ -151,6 +152,8 @@ impl<C: Client> Task<C> {
 struct Session<'a, C: Client> {
     task: &'a mut Task<C>,
     subscriber: C::Subscriber,
+    /// The subscriptions that have had no waiters since the last tick.
+    unused: HashSet<String>,
     /// Fires when failed subscriptions are due for a retry.
     retry: Option<Pin<Box<Sleep>>>,
 }
@@ -200,6 +203,8 @@ impl<C: Client> Session<'_, C> {
                     if count == 0 {
                         return Ok(Break(()));
                     }
+                    // A wait can begin and end between two ticks.
+                    was_idle = false;
                     self.handle_commands(std::mem::take(&mut commands)).await?;
                 }
                 () = ended(&mut self.retry) => self.subscribe_missing().await?,
@@ -210,10 +215,8 @@ impl<C: Client> Session<'_, C> {
                     let Some(registry) = self.task.registry.upgrade() else {
                         return Ok(Break(()));
                     };
-                    // A wait can begin and end between two ticks.
-                    let was_used = registry.take_was_used();
                     let is_idle = registry.waiters.is_empty();
-                    if is_idle && was_idle && !was_used && registry.forget_idle_task() {
+                    if is_idle && was_idle && registry.forget_idle_task() {
                         return Ok(Break(()));
                     }
                     was_idle = is_idle;
@@ -245,8 +248,8 @@ impl<C: Client> Session<'_, C> {
         &mut self,
         registry: &WakeupRegistry<C>,
     ) -> Result<(), Disconnected> {
-        let channels = registry.take_unused();
-        registry.mark_unused();
+        let channels = registry.take_unused(&self.unused);
+        self.unused = registry.unused();
         if !channels.is_empty() {
             // A rejection by the server does not matter.
             self.subscriber.unsubscribe(&channels).await?;
@@ -284,6 +287,7 @@ impl<C: Client> Session<'_, C> {
         };
         let mut wanted: HashMap<String, Vec<Answer>> = HashMap::new();
         for Subscribe(channel, answer) in commands {
+            self.unused.remove(&channel);
             if registry.is_active(&channel) {
                 drop(answer.send(Ok(())));
             } else {
@@ -296,7 +300,7 @@ impl<C: Client> Session<'_, C> {
             self.subscribe(wanted).await?;
         }
         if registry.has_unused(MAX_UNUSED) {
-            registry.mark_unused();
+            self.unused = registry.unused();
             self.unsubscribe_unused(&registry).await?;
         }
         Ok(())

@@ -2,9 +2,6 @@
 
 use std::sync::Arc;
 
-use futures_util::FutureExt;
-
-use crate::support::stalls::{in_time, unless_stalled};
 use crate::support::*;
 
 async fn start() -> (RedisServer, Backend, Arc<dyn Wakeups>) {
@@ -199,29 +196,4 @@ async fn subscriptions_beyond_the_limit_are_refused() {
     let refused = none.wakeups().unwrap().subscribe(&key("a"), None).await;
     refused.unwrap_err();
     round_trip(&none).await;
-}
-
-/// No waiter exists at any of the checks, which run every 5 s.
-#[tokio::test]
-async fn short_waits_keep_their_subscription_and_need_no_confirmation() {
-    unless_stalled(async || {
-        let (server, _backend, wakeups) = start().await;
-        let key = key("k");
-        let mut wakeup = wakeups.subscribe(&key, None).await.unwrap();
-        let subscribed = calls(&server, "subscribe");
-        for _ in 0..4 {
-            let pings = calls(&server, "ping");
-            drop(wakeup);
-            jump_ahead(6 * SECOND).await;
-            eventually("a check", async || calls(&server, "ping") > pings).await;
-            let immediate = wakeups.subscribe(&key, None).now_or_never();
-            in_time(immediate.is_some(), "the subscription has ended")?;
-            wakeup = immediate.unwrap().unwrap();
-        }
-        assert_eq!(calls(&server, "subscribe"), subscribed);
-        server.cli(&["PUBLISH", "{k}:fencelock:wake", ""]);
-        soon("a message", wakeup.notified()).await;
-        Ok(())
-    })
-    .await;
 }
