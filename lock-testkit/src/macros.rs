@@ -17,6 +17,9 @@
 /// backend_tests!(deployment = WithStandby, only failover, demotion);
 /// ```
 ///
+/// The name `conformance` stands for all promises, and `opt_in` for `in_a_busy_client` and future
+/// groups of a fixture.
+///
 /// A `TcpFixture` declares no gaps. The kit takes them from the backend's capabilities, and tries
 /// each hook once. Its last test, `what_was_not_tested`, prints what to add for the other cases.
 ///

@@ -59,7 +59,8 @@ mod without_the_migration {
         }
     }
 
-    lock_testkit::backend_tests!(fixture = Postgres<Unmigrated>);
+    // The model in the group `extended` takes shared locks, which need the migration.
+    lock_testkit::backend_tests!(fixture = Postgres<Unmigrated>, only conformance, opt_in);
 }
 
 #[cfg(feature = "deadpool")]

@@ -7,11 +7,19 @@ mod cluster {
 }
 
 mod cluster_with_tls {
-    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::tls_nodes::Cluster>);
+    // The group `extended` lists locks, for which this user lacks the permission `+scan`.
+    lock_testkit::backend_tests!(
+        fixture = super::Deployed<crate::setups::tls_nodes::Cluster>,
+        only conformance, opt_in
+    );
 }
 
 mod resp2_with_minimum_permissions {
-    lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::settings::LeastRights>);
+    // The group `extended` lists locks, for which this user lacks the permission `+scan`.
+    lock_testkit::backend_tests!(
+        fixture = super::Deployed<crate::setups::settings::LeastRights>,
+        only conformance, opt_in
+    );
 }
 
 mod persistent_without_handoff {
