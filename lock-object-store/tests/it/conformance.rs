@@ -62,7 +62,8 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
         // MinIO accepts a write with a version for a missing object, so a renewal that is on its
         // way undoes a deletion. That can fail each case that deletes.
         Kind::Minio => &[Gap::Wakeups, Gap::Order, Gap::Expire, Gap::Evict],
-        Kind::Azurite => &[Gap::Wakeups, Gap::Order, Gap::Expire],
+        // Unlike Azure, this emulator keeps its data only in memory.
+        Kind::Azurite => &[Gap::Wakeups, Gap::Order, Gap::Expire, Gap::Restart],
     };
 
     fn is_here() -> bool {
@@ -91,6 +92,9 @@ impl<const KIND: usize> Fixture for Folder<KIND> {
     }
 
     async fn restart(&self) -> bool {
+        if Self::GAPS.contains(&Gap::Restart) {
+            return false;
+        }
         self.own_server.as_ref().unwrap().lock().unwrap().restart();
         true
     }
