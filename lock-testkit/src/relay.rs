@@ -55,9 +55,11 @@ impl Relay {
         forward: impl FnOnce(TcpStream, TcpStream, Link) -> Fut + Clone + Send + 'static,
     ) -> Self {
         let any = (Ipv4Addr::LOCALHOST, 0).into();
-        let listener = bind_shared(any).and_then(|socket| socket.listen(BACKLOG));
-        let listener = listener.expect("a free port on 127.0.0.1");
-        let address = listener.local_addr().expect("a bound socket");
+        let socket = bind_shared(any).expect("a free port on 127.0.0.1");
+        let address = socket.local_addr().expect("a bound socket");
+        #[cfg(unix)]
+        crate::server::Port::delay_reuse(address.port());
+        let listener = socket.listen(BACKLOG).expect("a free port on 127.0.0.1");
         let shared = Arc::new(Shared {
             server: watch::Sender::new(server),
             new_connections: watch::Sender::new(NewConnections::Served),

@@ -266,7 +266,29 @@ impl Port {
             let bus = Self::exactly(port.number.checked_add(10_000)?).ok()?;
             Some([port, bus])
         });
-        pair.expect("two free ports on 127.0.0.1")
+        let pair = pair.expect("two free ports on 127.0.0.1");
+        Self::delay_reuse(pair[0].number);
+        pair
+    }
+
+    /// Keeps Linux from choosing this port again for a minute. A client can outlive its test while
+    /// it retries a release, and would otherwise reach the server of a later test.
+    ///
+    /// Nothing may listen on the port yet, and its server must allow address reuse.
+    pub(crate) fn delay_reuse(number: u16) {
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, number));
+        // A socket that has connected to itself stays in `TIME_WAIT` after it is closed.
+        let connect_to_itself = || -> io::Result<()> {
+            let socket = TcpSocket::new_v4()?;
+            socket.set_reuseaddr(true)?;
+            socket.bind(address)?;
+            rustix::io::ioctl_fionbio(&socket, false)?;
+            Ok(rustix::net::connect(&socket, &address)?)
+        };
+        if cfg!(target_os = "linux") {
+            // The port also works without the delay.
+            let _ = connect_to_itself();
+        }
     }
 
     fn exactly(number: u16) -> io::Result<Self> {
@@ -294,5 +316,19 @@ impl Port {
     #[must_use]
     pub const fn number(&self) -> u16 {
         self.number
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_port_of_a_finished_test_is_not_chosen_again() {
+        let finished = [(); 20].map(|()| Port::free_pair()[0].number());
+        for _ in 0..5000 {
+            assert!(!finished.contains(&Port::free().number()));
+        }
     }
 }
