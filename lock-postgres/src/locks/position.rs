@@ -31,7 +31,7 @@ pub(super) struct Position {
     longest_wait: Duration,
     /// The time since the lock was last granted, or since it became free.
     unchanged_for: Duration,
-    /// The average length of the turns that have ended since the poller's first poll.
+    /// The average length of the turns since the poller's first poll, once a whole one has passed.
     pub(super) measured_turn: Option<Duration>,
 }
 
@@ -62,16 +62,21 @@ impl Position {
         turn.clamp(RECHECK.0, MAX_TURN)
     }
 
+    /// Only a measurement shows that turns are short, because every hold looks short at its start.
+    fn is_hot(&self) -> bool {
+        self.unchanged_for < HOT_TURN && self.measured_turn.is_some_and(|turn| turn < HOT_TURN)
+    }
+
     /// The delay until the next poll: half of the time that the earlier waiters probably need.
     /// Unless the lock is hot, a quarter of a hold is added, so the lock stays free for about that
     /// long at most.
     pub(super) fn pause(&self) -> Duration {
         let until_first = divide(self.turn().saturating_mul(self.ahead), 2);
-        let hold = self.unchanged_for.max(self.turn());
-        if hold < HOT_TURN {
+        if self.is_hot() {
             // The timer and the poll itself take about this long.
             return until_first.saturating_sub(RECHECK.0);
         }
+        let hold = self.unchanged_for.max(self.turn());
         until_first.saturating_add(divide(hold, 4))
     }
 
@@ -116,6 +121,7 @@ mod tests {
             length: 64,
             longest_wait: hold.saturating_mul(64),
             unchanged_for: hold,
+            measured_turn: Some(hold),
             ..Position::default()
         }
     }
@@ -160,6 +166,17 @@ mod tests {
     }
 
     #[test]
+    fn the_start_of_a_hold_that_may_be_long_causes_no_repetition() {
+        for measured_turn in [None, Some(30 * MS)] {
+            let position = Position {
+                measured_turn,
+                ..steady(MS, 0)
+            };
+            assert_eq!(position.time_to_take(), Duration::ZERO);
+        }
+    }
+
+    #[test]
     fn a_stalled_lock_gets_no_short_attempt() {
         let position = Position {
             has_room_or_is_stalled: true,
@@ -174,7 +191,6 @@ mod tests {
         for ahead in 0..64 {
             let position = Position {
                 length: ahead + 1,
-                measured_turn: Some(hold),
                 ..steady(hold, ahead)
             };
             assert!(position.pause() <= hold * ahead, "{ahead}");

@@ -35,6 +35,17 @@ impl Scene {
         Self::on(PostgresServer::start()).await
     }
 
+    /// On this server, each hold has just begun, however slow the machine is.
+    async fn with_stopped_clock() -> Self {
+        let server = PostgresServer::start();
+        server.sql(
+            "CREATE FUNCTION public.clock_timestamp() RETURNS timestamptz
+             LANGUAGE sql AS 'SELECT pg_postmaster_start_time()'",
+        );
+        server.sql("ALTER ROLE ALL SET search_path = public, pg_catalog");
+        Self::on(server).await
+    }
+
     async fn on(server: PostgresServer) -> Self {
         Self {
             direct: client_of(&server.url()).await,
@@ -53,11 +64,36 @@ impl Scene {
         (poller_of(&url("postgres", &[proxy.port()])).await, proxy)
     }
 
-    /// Moves the time of the last grant. If it is in the future, the lock seems hot to the first
-    /// waiter when it enters the queue, however slow the machine is.
-    fn shift_grant(&self, hours: i32) {
-        let statement = format!("UPDATE fencelock SET token = token + {hours} * 3600000000");
-        self.server.sql(&statement);
+    /// Puts a crowd of 2,000 waiters into each queue.
+    fn add_crowd(&self) {
+        self.server.sql(
+            "UPDATE fencelock SET waiters = (
+               SELECT jsonb_agg(jsonb_build_object(
+                 'place', place, 'ends', '3000-01-01', 'at_most', 1, 'channel', 1))
+               FROM generate_series(1, 2000) AS place)",
+        );
+    }
+
+    /// Removes the crowd, so that the waiter behind it measures short turns.
+    fn remove_crowd(&self) {
+        self.server.sql(
+            "UPDATE fencelock
+             SET waiters = jsonb_path_query_array(waiters, '$[*] ? (@.place > 2000)')",
+        );
+    }
+
+    /// Makes `poller` the first waiter of a held lock, after it has seen many short turns.
+    async fn enter_hot_queue(
+        &self,
+        poller: &PostgresBackend,
+        request: AcquireRequest<'_>,
+    ) -> Place {
+        take(&self.direct, request.key, &owner()).await;
+        self.add_crowd();
+        let place = busy(poller, request).await.place.expect("a place");
+        busy(poller, request.with_place(Some(&place))).await;
+        self.remove_crowd();
+        place
     }
 
     /// Keeps all places alive without further attempts.
@@ -140,24 +176,24 @@ async fn a_wait_that_times_out_or_is_dropped_leaves_the_lock_free() {
 
 #[tokio::test]
 async fn the_short_attempt_is_repeated_only_on_a_hot_lock_and_if_the_caller_has_time() {
-    let scene = Scene::start().await;
-    for (name, hours, park_for, expected) in [
-        ("hot", 1, Some(TTL), true),
-        ("no parking", 1, None, false),
-        ("no time", 1, Some(Duration::from_nanos(1)), false),
-        ("idle", -1, Some(TTL), false),
+    let scene = Scene::with_stopped_clock().await;
+    for (name, held_hours, park_for, expected) in [
+        ("hot", 0, Some(TTL), true),
+        ("no parking", 0, None, false),
+        ("no time", 0, Some(Duration::from_nanos(1)), false),
+        ("idle", 1, Some(TTL), false),
     ] {
         let (poller, proxy) = scene.poller_behind_proxy().await;
         let (k, me) = (key(name), owner());
-        take(&scene.direct, &k, &owner()).await;
-        scene.shift_grant(hours);
         let mut request = AcquireRequest::new(&k, &me, TTL);
-        let place = busy(&poller, request).await.place;
+        let place = scene.enter_hot_queue(&poller, request).await;
+        let backdate = format!("UPDATE fencelock SET token = token - {held_hours} * 3600000000");
+        scene.server.sql(&backdate);
         request.park_for = park_for;
         let mut short_attempt = proxy.stall_next(SHORT_ATTEMPT);
         let is_sent = tokio::select! {
             () = short_attempt.kept() => true,
-            _ = busy(&poller, request.with_place(place.as_ref())) => false,
+            _ = busy(&poller, request.with_place(Some(&place))) => false,
         };
         assert_eq!(is_sent, expected, "{name}");
     }
@@ -165,16 +201,14 @@ async fn the_short_attempt_is_repeated_only_on_a_hot_lock_and_if_the_caller_has_
 
 #[tokio::test]
 async fn a_backend_repeats_the_attempt_of_one_waiter_at_a_time() {
-    let scene = Scene::start().await;
+    let scene = Scene::with_stopped_clock().await;
     let (poller, proxy) = scene.poller_behind_proxy().await;
     let wait_for = async |name: &str| {
         let (k, me) = (key(name), owner());
-        take(&scene.direct, &k, &owner()).await;
-        scene.shift_grant(1);
         let mut request = AcquireRequest::new(&k, &me, TTL);
-        let place = busy(&poller, request).await.place;
+        let place = scene.enter_hot_queue(&poller, request).await;
         request.park_for = Some(TTL);
-        busy(&poller, request.with_place(place.as_ref())).await;
+        busy(&poller, request.with_place(Some(&place))).await;
     };
     // The repetition ends by itself, and then another waiter may begin.
     wait_for("earlier").await;
@@ -201,18 +235,23 @@ async fn a_backend_repeats_the_attempt_of_one_waiter_at_a_time() {
 
 #[tokio::test]
 async fn a_wait_that_ends_during_the_repetition_leaves_the_lock_free() {
-    let scene = Scene::start().await;
+    let scene = Scene::with_stopped_clock().await;
     for times_out in [true, false] {
         let (poller, proxy) = scene.poller_behind_proxy().await;
-        let waiter = lock(&poller).with_wait(SECOND);
+        let waiter = lock(&poller).with_wait(3 * SECOND);
         let guard = lock(&scene.direct).acquire().await.unwrap();
-        scene.shift_grant(1);
         let mut short_attempt = proxy.stall_next(SHORT_ATTEMPT);
         let mut wait = None;
         // After a slow response, a waiter has no time to repeat.
         let repeats = async || {
+            scene.add_crowd();
+            let reaches_the_front = async {
+                until(&scene.server, WAITERS, "2001").await;
+                scene.remove_crowd();
+                short_attempt.kept().await;
+            };
             tokio::select! {
-                () = short_attempt.kept() => true,
+                () = reaches_the_front => true,
                 _ = wait.insert(Box::pin(waiter.acquire())) => false,
             }
         };
@@ -220,7 +259,7 @@ async fn a_wait_that_ends_during_the_repetition_leaves_the_lock_free() {
         let wait = wait.filter(|_| times_out);
         guard.release().await.unwrap();
         short_attempt.deliver().await;
-        sleep(SECOND).await;
+        sleep(3 * SECOND).await;
         // This closes the connection, so the waiter never learns the outcome.
         drop(short_attempt);
         if let Some(wait) = wait {
