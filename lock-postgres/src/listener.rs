@@ -14,6 +14,8 @@
 //! immediately. An attempt that waits inside the server checks the presence lock before it grants
 //! the lock: see `locks/parking.rs`.
 
+mod probe;
+
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -24,6 +26,7 @@ use lock_core::backend::{BackendError, BackendErrorKind, LockKey, SharedRuntime,
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
+use self::probe::Probe;
 use crate::connections::{Route, Server, Session};
 use crate::database::Database;
 use crate::driver::{Direct, OnMessage, Row};
@@ -261,10 +264,9 @@ impl Receiver {
         // The login is not hedged: waiters poll until the connection is open.
         let session = self.server.open(self.on_message()).await?;
         // Other clients of a pooler would inherit the `LISTEN`, and this one would receive nothing.
-        let is_direct = session.connection.as_direct().is_some();
-        if !is_direct && !self.server.in_time(self.is_kept(&session)).await? {
-            self.with_waiters(|waiters| waiters.is_pooled.store(true, Ordering::Relaxed));
-            return Err(pooled());
+        let probe = Probe::open(&self.server, &session).await?;
+        if probe.finds_pooler().await? {
+            return Err(self.found_pooler());
         }
         if let Some(locks) = self.with_waiters(|waiters| waiters.locks.clone()).flatten()
             && !self
@@ -288,13 +290,20 @@ impl Receiver {
             waiters.is_present.store(is_present, Ordering::Relaxed);
             waiters.report(Some(Ok(())));
         });
+        let probe_and_pause = async {
+            // The probe must end before `check` sends its first request.
+            if timeout(CHECK_INTERVAL.div_f64(2.0), probe.finds_missed_pooler()).await == Ok(true) {
+                return Err(self.found_pooler());
+            }
+            self.pause_while_idle(&session).await;
+            Ok(())
+        };
         tokio::select! {
-            _ = self.check(&session) => {}
-            _ = self.pause_while_idle(&session) => {}
-            () = session.connection.closed() => {}
-            () = session.epoch_ended() => {}
+            _ = self.check(&session) => Ok(()),
+            result = boxed(probe_and_pause) => result,
+            () = session.connection.closed() => Ok(()),
+            () = session.epoch_ended() => Ok(()),
         }
-        Ok(())
     }
 
     /// Returns whether the session has the lock. Wake-ups work without it. A pooler keeps a session
@@ -327,25 +336,10 @@ impl Receiver {
         }
     }
 
-    /// Whether all requests of the connection reach one session that no other client uses. A pooler
-    /// in transaction mode gives that session to the next request of any client, or uses several
-    /// sessions.
-    async fn is_kept(&self, session: &Session) -> Result<bool, Failure> {
-        let other = self.server.open_for_requests().await?;
-        let marker = format!("{:x}", fastrand::u64(..));
-        let ask = format!("SELECT pg_backend_pid(), '{marker}'");
-        let process = async || {
-            let rows = session.connection.query(&ask).await?;
-            Ok::<_, Failure>(rows.first().map_or(0, |row| row.unsigned(0)))
-        };
-        let first = process().await?;
-        // The text of a statement that the user may not see begins with `<`.
-        let lent = format!(
-            "SELECT 1 FROM pg_stat_activity WHERE pid = {first} \
-             AND (pid = pg_backend_pid() OR query !~ '{marker}|^<|^$')"
-        );
-        let is_lent = !other.connection.query(&lent).await?.is_empty();
-        Ok(!is_lent && process().await? == first && process().await? == first)
+    /// Stops all further listening, and returns the error for subscribers.
+    fn found_pooler(&self) -> BackendError {
+        self.with_waiters(|waiters| waiters.is_pooled.store(true, Ordering::Relaxed));
+        pooled()
     }
 
     fn on_message(&self) -> OnMessage {

@@ -148,6 +148,24 @@ async fn pollers_and_listeners_are_served_in_fifo_order() {
     assert_eq!(*served.lock().unwrap(), [0, 1, 2, 3, 4]);
 }
 
+/// A waiter that expects wake-ups in vain leaves the lock free for a second in each of its turns.
+#[tokio::test]
+async fn a_pooler_that_passes_the_first_probe_by_chance_is_still_detected() {
+    let server = PostgresServer::start();
+    server.sql(
+        "CREATE SEQUENCE probes;
+         CREATE VIEW public.pg_stat_activity AS
+           SELECT * FROM pg_catalog.pg_stat_activity WHERE (SELECT nextval('probes')) > 1;
+         ALTER ROLE ALL SET search_path = public, pg_catalog",
+    );
+    let pooler = PgBouncer::start(&server);
+    let backend = client_of(&pooler.url()).await;
+    let wakeups = backend.wakeups().unwrap();
+    let _subscription = wakeups.subscribe(&key("k"), None).await;
+    let is_rejected = async || wakeups.subscribe(&key("k"), None).await.is_err();
+    eventually("the backend knows that it gets no wake-ups", is_rejected).await;
+}
+
 #[tokio::test]
 async fn a_wait_that_times_out_or_is_dropped_leaves_the_lock_free() {
     let scene = Scene::start().await;
