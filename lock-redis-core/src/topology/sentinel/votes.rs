@@ -53,25 +53,31 @@ impl Votes {
     }
 
     /// Sets the ID of `sentinel`, which names `primary`, and adds the sentinel if it is new.
-    ///
-    /// If a configured address now leads to an unknown sentinel with an unknown primary, it has
-    /// moved to another deployment. New clients follow it, so the learned sentinels lose their
-    /// votes. A sentinel that names a former primary is only outdated.
     pub(super) fn identify(&mut self, sentinel: usize, id: String, primary: &Address) {
-        if !self.learned_primaries.contains(primary) {
-            if sentinel >= self.configured {
-                self.learned_primaries.push_front(primary.clone());
-                self.learned_primaries.truncate(MAX_PRIMARIES);
-            } else if self.named.contains_key(&sentinel)
-                && self.sentinels.values().all(|known| *known != id)
-            {
-                self.learned_primaries.clear();
-                for learned in self.sentinels.split_off(&self.configured).into_keys() {
-                    self.remove(learned);
-                }
-            }
+        if sentinel >= self.configured && !self.learned_primaries.contains(primary) {
+            self.learned_primaries.push_front(primary.clone());
+            self.learned_primaries.truncate(MAX_PRIMARIES);
         }
         self.sentinels.insert(sentinel, id);
+    }
+
+    /// Checks the first response of `sentinel` after a failure, such as a broken connection.
+    ///
+    /// If a configured address now names an unknown primary, it may have moved to another
+    /// deployment. New clients follow it, so the learned sentinels lose their votes until they
+    /// agree. A sentinel that names a former primary is only outdated. The ID cannot show a move,
+    /// because it may be the address itself.
+    pub(super) fn detect_move(&mut self, sentinel: usize, primary: &Address) {
+        let before = self.named.get(&sentinel);
+        if sentinel < self.configured
+            && before.is_some_and(|(before, _)| before != primary)
+            && !self.learned_primaries.contains(primary)
+        {
+            self.learned_primaries.clear();
+            for learned in self.sentinels.split_off(&self.configured).into_keys() {
+                self.remove(learned);
+            }
+        }
     }
 
     pub(super) fn id(&self, sentinel: usize) -> Option<&String> {

@@ -245,6 +245,9 @@ impl<C: Client> State<C> {
                 }
                 match answer {
                     Ok(primary) => {
+                        if has_recovered {
+                            votes.detect_move(index, &primary);
+                        }
                         if let Some(id) = id {
                             votes.identify(index, id, &primary);
                         }

@@ -367,6 +367,28 @@ async fn the_client_follows_a_configured_address_to_another_deployment_and_back(
     assert_eq!(stage.leaders().await.unwrap().0, [server(3)]);
 }
 
+/// If `SENTINEL MYID` is denied, the address is the ID, and stays the same.
+#[tokio::test(start_paused = true)]
+async fn the_client_follows_a_configured_address_that_keeps_its_id() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    for first in [1, DOWN, 2] {
+        stage.set([first, 1, 1], Duration::ZERO);
+        sleep(5 * SECOND).await;
+    }
+    assert_eq!(stage.leaders().await.unwrap().0, [server(2)]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_that_the_configured_sentinel_reports_first_removes_no_learned_one() {
+    let stage = Stage::with_learned(&[1, 2], [1; 3]);
+    sleep(SECOND).await;
+    stage.set([2, 1, 1], Duration::ZERO);
+    sleep(SECOND).await;
+    stage.set([DOWN, 3, 3], Duration::ZERO);
+    sleep(SECOND).await;
+    assert_eq!(stage.leaders().await.unwrap().0, [server(3)]);
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_new_configured_sentinel_that_names_a_former_primary_is_outvoted() {
     let stage = Stage::with_learned(&[1, 2], [1; 3]);
