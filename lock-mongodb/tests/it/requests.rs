@@ -2,8 +2,8 @@
 
 use futures_util::future::join_all;
 use lock_core::{
-    AcquireRequest, Attempt, BackendErrorKind, LockBackend as _, LockError, LockKey, Locks, Owner,
-    Ownership, Renew, RenewRequest,
+    AcquireRequest, Attempt, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError,
+    LockKey, Locks, Owner, Ownership, Renew, RenewRequest,
 };
 use lock_mongodb::MongodbBackend;
 use lock_testkit::eventually;
@@ -208,4 +208,33 @@ async fn a_refusal_of_atlas_and_a_required_api_version_are_permanent_and_named()
     let error = MongodbBackend::connect(server.url()).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
     assert!(error.to_string().contains("requireApiVersion"), "{error}");
+}
+
+#[tokio::test]
+async fn a_batch_of_releases_reports_losses_after_other_holders_came_and_went() {
+    needs_server!();
+    let backend = MongodbBackend::connect(SET.url()).await.unwrap();
+    let rival = MongodbBackend::connect(SET.url()).await.unwrap();
+    let owner = Owner::fresh(None).unwrap();
+    let keys = Vec::from_iter((0..17).map(|number| LockKey::new(("batch", number)).unwrap()));
+    for key in &keys {
+        let request = AcquireRequest::new(key, &owner, 300 * SECOND);
+        backend.try_acquire(request).await.unwrap();
+    }
+    let mut expected = vec![Ownership::Held; keys.len()];
+    for lost in [7, 8] {
+        rival.force_release(&keys[lost]).await.unwrap().unwrap();
+        for _ in 0..2 {
+            let next = Owner::fresh(None).unwrap();
+            let request = AcquireRequest::new(&keys[lost], &next, 300 * SECOND);
+            rival.try_acquire(request).await.unwrap();
+            rival.release(&keys[lost], &next).await.unwrap();
+        }
+        expected[lost] = Ownership::Absent;
+    }
+    let results = join_all(keys.iter().map(|key| backend.release(key, &owner))).await;
+    assert_eq!(
+        Vec::from_iter(results.into_iter().map(Result::unwrap)),
+        expected
+    );
 }
