@@ -150,7 +150,7 @@ all_groups_run() {
             grep -qP "^$kind = (?!.* only )" <<<"$calls" || die "$store has no backend_tests!($kind = ..) without only"
         done
         for group in $(sed -n 's/.* except //p' <<<"$calls" | tr , ' '); do
-            [[ $group != network || $calls != *'server = '* ]] || continue
+            [ "$group" != network ] || ! grep -qP '^server = (?!.* only )' <<<"$calls" || continue
             grep -qP " only .*\b$group\b" <<<"$calls" || die "no target of $store runs the group $group"
         done
     done
