@@ -17,7 +17,8 @@ impl TcpFixture for Etcd {
     const RESOLUTION: Duration = Duration::from_secs(2);
 
     fn command(port: u16, _: &Path) -> Command {
-        let mut etcd = Command::new(std::env::var_os("FENCELOCK_ETCD_SERVER").unwrap());
+        let program = std::env::var_os("FENCELOCK_ETCD_SERVER");
+        let mut etcd = Command::new(program.expect("no etcd: set FENCELOCK_ETCD_SERVER"));
         let url = format!("http://127.0.0.1:{port}");
         etcd.args([
             "--listen-client-urls",
