@@ -126,9 +126,9 @@ impl<const ONE_DOWN: bool> Fixture for Three<ONE_DOWN> {
 }
 
 mod all_up {
-    lock_testkit::conformance!(super::Three<false>);
+    lock_testkit::backend_tests!(fixture = super::Three<false>);
 }
 
 mod one_down {
-    lock_testkit::conformance!(super::Three<true>);
+    lock_testkit::backend_tests!(fixture = super::Three<true>);
 }
