@@ -291,3 +291,27 @@ fn a_nested_run_tells_of_the_wait_for_a_dead_server_too() {
     let reason = "waiting for the store: ";
     eventually(reason, || stage.read("screen").contains(reason));
 }
+
+/// Starts a waiter in an interactive shell, and frees the lock after its notice is due.
+fn assert_a_long_wait_ends(before: &str, after: &str, keys: &str) {
+    let stage = Stage::new();
+    stage.server.cli(&["SET", "k", "other"]);
+    let mut terminal = Terminal::start(&stage, "sh -i");
+    let run = "\"$FENCELOCK\" run --key k --wait 5m -- true";
+    terminal.press(&format!("{before} ({run}; echo $? > code) {after}\n"));
+    eventually("it waits", || stage.waiters() == 1);
+    terminal.press(keys);
+    stage.server.cli(&["PEXPIRE", "k", "3000"]);
+    assert_eq!(stage.read("code"), "0");
+}
+
+#[test]
+fn the_notice_of_a_wait_does_not_stop_a_background_job() {
+    assert_a_long_wait_ends("stty tostop;", "&", "");
+}
+
+#[test]
+fn the_notice_of_a_wait_does_not_delay_the_exit_on_a_paused_terminal() {
+    let ctrl_s = "\x13";
+    assert_a_long_wait_ends("", "", ctrl_s);
+}

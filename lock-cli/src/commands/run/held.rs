@@ -13,6 +13,7 @@ use fencelock::{
 use tokio::time::timeout;
 
 use crate::commands::run::nesting::runs_under;
+use crate::commands::run::notice::with_notice;
 use crate::duration::for_people;
 use crate::exit;
 use crate::failure::Failure;
@@ -25,9 +26,6 @@ const RENEWALS_PER_TTL: u32 = 10;
 
 /// The minimum timeout for checking whether an outer `fencelock run` holds the lock.
 const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// On a terminal, a wait for a busy lock is explained after this time.
-const SILENT_WAIT: Duration = Duration::from_secs(2);
 
 /// A start within this time before the end of its period was probably meant for the next one.
 const EARLY_START: Duration = Duration::from_secs(5);
@@ -177,19 +175,6 @@ fn reason_to_wait(error: &LockError) -> String {
         Some(holder) => format!("waiting for the lock, which is {holder}"),
         None => "waiting for the store".to_owned(),
     }
-}
-
-/// Awaits `wait`, and prints `notice` if that takes longer than [`SILENT_WAIT`].
-async fn with_notice<F: Future + Unpin>(mut wait: F, notice: Option<String>) -> F::Output {
-    if let Some(notice) = notice {
-        if let Ok(output) = timeout(SILENT_WAIT, &mut wait).await {
-            return output;
-        }
-        // An attempt may be in flight, so a terminal that is paused must not block this process.
-        log::stop_waiting();
-        log::say(&notice);
-    }
-    wait.await
 }
 
 /// One of the locks that an outer `fencelock` holds.

@@ -4,6 +4,7 @@
 mod environment;
 mod held;
 mod nesting;
+mod notice;
 mod takeover;
 
 use std::os::unix::process::ExitStatusExt as _;

@@ -1,14 +1,13 @@
 //! Lets a nested `fencelock` detect the locks that the outer ones hold, to avoid a deadlock.
 
 use std::env;
-use std::io::{self, IsTerminal as _};
 use std::mem;
 use std::time::Duration;
 
 use fencelock::{DistributedLock, FencingToken, LockKey};
 use tokio::time::sleep;
 
-use crate::log;
+use crate::commands::run::notice;
 use crate::options::run_args::Run;
 use crate::store::Store;
 
@@ -30,14 +29,14 @@ pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run)
     let name = lock.key().as_str().strip_prefix(prefix.as_str());
     let name = name.filter(|_| prefix != lock.key().prefix());
     let same = name.map(|name| store.locks.clone().with_prefix(&prefix).lock(name));
-    let mut explains_wait = io::stderr().is_terminal();
+    let mut explains_wait = true;
     for lock in [Some(lock), same.as_ref()].into_iter().flatten() {
         let holder = loop {
             match lock.status().await {
                 Ok(Some(holder)) => break holder,
                 Err(error) if error.is_retryable() && !run.one_attempt => {
                     if mem::take(&mut explains_wait) {
-                        log::say(&format_args!("waiting for the store: {error}"));
+                        notice::show(format!("waiting for the store: {error}"));
                     }
                     sleep(Duration::from_millis(100)).await;
                 }
