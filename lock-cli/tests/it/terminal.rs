@@ -274,22 +274,26 @@ fn a_person_is_told_of_a_long_wait_and_cron_is_not() {
     let run = "\"$FENCELOCK\" run --key k --wait 5m -- true";
     let _cron = Terminal::start(&stage, &format!("{run} 2> mail; echo $? > code"));
     eventually("it waits", || stage.waiters() == 1);
-    let _person = Terminal::start(&stage, &format!("script -qf -c '{run}' screen"));
+    let shell = format!("script -qf -c '{run}' screen; echo > ended");
+    let _person = Terminal::start(&stage, &shell);
     let reason = "waiting for the lock, which is held";
     eventually(reason, || stage.read("screen").contains(reason));
     stage.server.cli(&["DEL", "k"]);
     assert_eq!(stage.read("code"), "0");
     assert_eq!(fs::read_to_string(stage.path("mail")).unwrap(), "");
+    stage.read("ended");
 }
 
 #[test]
 fn a_nested_run_tells_of_the_wait_for_a_dead_server_too() {
     let mut stage = Stage::new();
     stage.server.stop();
-    let run = "FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 5m -- true";
+    let run =
+        "echo $$ > pid; FENCELOCK_TOKENS=1@1 exec \"$FENCELOCK\" run --key k --wait 5m -- true";
     let _person = Terminal::start(&stage, &format!("script -qf -c '{run}' screen"));
     let reason = "waiting for the store: ";
     eventually(reason, || stage.read("screen").contains(reason));
+    kill_process(stage.pid("pid"), Signal::KILL).unwrap();
 }
 
 /// Starts a waiter in an interactive shell, and frees the lock after its notice is due.
