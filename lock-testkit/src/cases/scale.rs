@@ -58,7 +58,9 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
         most = leaks.extra().max(most);
         sleep(100 * MILLISECOND).await;
     }
-    assert!(most < 50, "{most} tasks for {} locks", guards.len());
+    // Each batch of renewals has a task, and at a high latency many batches are in flight.
+    let limit = scaled(50, 200);
+    assert!(most < limit, "{most} tasks for {} locks", guards.len());
     for guard in guards.iter().step_by(guards.len() / 40) {
         assert_outlives(&fixture, &oracle, guard).await;
     }

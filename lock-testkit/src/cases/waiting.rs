@@ -15,8 +15,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, affordable, answered, assert_lasts,
-    distant_locks, eager, eventually, is_free, is_out_of_time, is_paused, key, labelled, locks,
-    owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
+    case_timeout, distant_locks, eager, eventually, is_free, is_out_of_time, is_paused, key,
+    labelled, locks, owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
@@ -132,7 +132,7 @@ pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
         let lock = locks(&fixture).await.lock(key.name());
-        let lock = lock.with_options(patient()).with_wait(12 * BOUND);
+        let lock = lock.with_options(patient()).with_wait(case_timeout());
         for _ in 0..of_each {
             let lock = lock.clone();
             waiters.spawn(async move {
@@ -368,7 +368,8 @@ pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     let polite = locks(&fixture).await.lock(key.name());
     let polite = polite.with_options(patient());
     for _ in 0..3 {
-        let guard = timeout(BOUND, polite.acquire()).await;
+        // At a high latency, the other client checks for waiters only every ten seconds.
+        let guard = timeout(2 * BOUND, polite.acquire()).await;
         let guard = guard.expect("the waiter is served in the end");
         drop(guard.expect("the lock becomes free"));
     }
