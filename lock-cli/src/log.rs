@@ -88,7 +88,12 @@ pub(crate) fn flush() {
 /// Writes a line with a single call, so that it does not interleave with the command's output.
 /// Unlike `eprintln!`, this does not panic if standard error is closed.
 fn write(text: &impl Display) {
-    let _ = io::stderr().write_all(format!("fencelock: {text}\n").as_bytes());
+    let _ = io::stderr().write_all(line(text).as_bytes());
+}
+
+/// Formats `text` as a line of this program's output.
+pub(crate) fn line(text: &impl Display) -> String {
+    format!("fencelock: {text}\n")
 }
 
 /// Prints events as lines. It has no spans, and ignores other libraries, which may log secrets.

@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::Write as _;
-use std::process::{Child, ChildStdin, Stdio};
+use std::process::{Child, ChildStdin, Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -296,13 +296,19 @@ fn a_nested_run_tells_of_the_wait_for_a_dead_server_too() {
     kill_process(stage.pid("pid"), Signal::KILL).unwrap();
 }
 
-/// Starts a waiter in an interactive shell, and frees the lock after its notice is due.
-fn assert_a_long_wait_ends(before: &str, after: &str, keys: &str) {
+const CTRL_S: &str = "\x13";
+
+/// Waits for the lock, and writes the exit code of the command that follows to `code`.
+fn waiter(command: &str) -> String {
+    format!("\"$FENCELOCK\" run --key k --wait 5m -- {command}; echo $? > code")
+}
+
+/// Types a line with a [`waiter`] into a shell, and frees the lock after its notice is due.
+fn assert_a_long_wait_ends(line: &str, keys: &str) {
     let stage = Stage::new();
     stage.server.cli(&["SET", "k", "other"]);
     let mut terminal = Terminal::start(&stage, "sh -i");
-    let run = "\"$FENCELOCK\" run --key k --wait 5m -- true";
-    terminal.press(&format!("{before} ({run}; echo $? > code) {after}\n"));
+    terminal.press(&format!("{line}\n"));
     eventually("it waits", || stage.waiters() == 1);
     terminal.press(keys);
     stage.server.cli(&["PEXPIRE", "k", "3000"]);
@@ -311,11 +317,23 @@ fn assert_a_long_wait_ends(before: &str, after: &str, keys: &str) {
 
 #[test]
 fn the_notice_of_a_wait_does_not_stop_a_background_job() {
-    assert_a_long_wait_ends("stty tostop;", "&", "");
+    assert_a_long_wait_ends(&format!("stty tostop; ({}) &", waiter("true")), "");
 }
 
 #[test]
-fn the_notice_of_a_wait_does_not_delay_the_exit_on_a_paused_terminal() {
-    let ctrl_s = "\x13";
-    assert_a_long_wait_ends("", "", ctrl_s);
+fn the_notice_of_a_wait_does_not_stop_a_background_job_in_a_pid_namespace() {
+    let unshare = "unshare --map-root-user --pid --fork --mount-proc";
+    let probe = Command::new("sh")
+        .args(["-c", &format!("{unshare} true")])
+        .output();
+    if !probe.unwrap().status.success() {
+        return lock_testkit::skip("the system allows no such namespace");
+    }
+    let line = format!("stty tostop; {unshare} sh -c '{}' &", waiter("true"));
+    assert_a_long_wait_ends(&line, "");
+}
+
+#[test]
+fn the_notice_of_a_wait_blocks_neither_the_command_nor_the_exit_on_a_paused_terminal() {
+    assert_a_long_wait_ends(&waiter("stty -echo"), CTRL_S);
 }

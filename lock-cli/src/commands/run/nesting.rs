@@ -36,7 +36,7 @@ pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run)
                 Ok(Some(holder)) => break holder,
                 Err(error) if error.is_retryable() && !run.one_attempt => {
                     if mem::take(&mut explains_wait) {
-                        notice::show(format!("waiting for the store: {error}"));
+                        notice::show(&format!("waiting for the store: {error}"));
                     }
                     sleep(Duration::from_millis(100)).await;
                 }

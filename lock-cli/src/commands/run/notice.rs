@@ -1,11 +1,12 @@
 //! Tells a person at a terminal why `fencelock run` waits. A notice never stops or delays the run.
 
 use std::io::{self, IsTerminal as _};
-use std::thread;
+use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
 use nix::unistd::getpgrp;
-use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp};
+use rustix::fs::{Mode, OFlags, open};
+use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, ttyname};
 use tokio::time::timeout;
 
 use crate::log;
@@ -22,23 +23,73 @@ pub(super) async fn with_notice<F: Future + Unpin>(
         if let Ok(output) = timeout(SILENT_WAIT, &mut wait).await {
             return output;
         }
-        show(notice);
+        show(&notice);
     }
     wait.await
 }
 
-/// Prints `notice` if standard error is a terminal that accepts it.
-pub(super) fn show(notice: String) {
-    if io::stderr().is_terminal() && !is_stopped_by_output() {
-        // A paused terminal blocks the write, so nothing waits for this thread.
-        let _ = thread::Builder::new().spawn(move || log::say(&notice));
+/// Prints as much of `notice` as a terminal on standard error accepts now.
+pub(super) fn show(notice: &str) {
+    if io::stderr().is_terminal() {
+        show_on(io::stderr(), notice);
     }
 }
 
-/// After `stty tostop`, a background job is stopped when it writes to its terminal.
-fn is_stopped_by_output() -> bool {
-    let terminal = io::stderr();
-    tcgetattr(&terminal).is_ok_and(|modes| modes.local_modes.contains(LocalModes::TOSTOP))
-        && tcgetpgrp(&terminal)
-            .is_ok_and(|group| group.as_raw_nonzero().get() != getpgrp().as_raw())
+/// A write to a paused or full terminal must not block. Even on another thread, it would keep the
+/// command from changing the terminal's modes.
+fn show_on(terminal: impl AsFd, notice: &str) {
+    if let Ok(terminal) = reopen_nonblocking(terminal)
+        && !may_stop_on_output(&terminal)
+    {
+        let _ = rustix::io::write(terminal, log::line(&notice).as_bytes());
+    }
+}
+
+/// Other processes share the flags of an inherited descriptor, so these must not change.
+fn reopen_nonblocking(terminal: impl AsFd) -> rustix::io::Result<OwnedFd> {
+    let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
+    ttyname(terminal, Vec::new())
+        .and_then(|path| open(path, flags, Mode::empty()))
+        // After `su`, the terminal belongs to another user.
+        .or_else(|_| open("/dev/tty", flags, Mode::empty()))
+}
+
+/// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
+/// namespace, the foreground job can be unknown.
+fn may_stop_on_output(terminal: &OwnedFd) -> bool {
+    let is_in_foreground =
+        tcgetpgrp(terminal).is_ok_and(|group| group.as_raw_nonzero().get() == getpgrp().as_raw());
+    !is_in_foreground
+        && tcgetattr(terminal).is_ok_and(|modes| modes.local_modes.contains(LocalModes::TOSTOP))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+
+    use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
+
+    use super::*;
+
+    #[test]
+    fn a_terminal_with_too_little_room_gets_a_part_of_the_notice() {
+        let screen = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        grantpt(&screen).unwrap();
+        unlockpt(&screen).unwrap();
+        let path = ptsname(&screen, Vec::new()).unwrap();
+        let terminal = open(path, OFlags::RDWR | OFlags::NOCTTY, Mode::empty()).unwrap();
+
+        let (shown, has_shown) = mpsc::channel();
+        thread::spawn(move || {
+            show_on(&terminal, &"x".repeat(1 << 20));
+            shown.send(terminal)
+        });
+        let terminal = has_shown.recv_timeout(Duration::from_secs(60));
+        let _terminal = terminal.expect("the notice does not wait for a reader");
+
+        let mut start = [0; 12];
+        rustix::io::read(&screen, &mut start).unwrap();
+        assert_eq!(&start, b"fencelock: x");
+    }
 }
