@@ -4,8 +4,6 @@ use std::ops::AsyncFnOnce;
 use std::pin::pin;
 
 use super::OncePer;
-#[cfg(doc)]
-use crate::api::lock::DistributedLock;
 use crate::jobs::run::guard::PeriodGuard;
 use crate::runtime::boxed::boxed;
 use crate::types::error::LockError;
@@ -80,8 +78,8 @@ impl OncePer {
     /// Like [`with`](Self::with), for an error type without `From<LockError>`. The body's result is
     /// nested in the call's result. Only `Ok` marks the period as done.
     ///
-    /// **Warning:** This differs from [`keep_for`](DistributedLock::keep_for), where `run` keeps
-    /// the lock for the period even if the body returns `Err`.
+    /// **Warning:** This differs from [`keep_for`](crate::DistributedLock::keep_for), where `run`
+    /// keeps the lock for the period even if the body returns `Err`.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
@@ -143,11 +141,12 @@ impl OncePer {
     ///
     /// # Errors
     ///
-    /// - The errors of [`DistributedLock::acquire`]. A busy lock means that the period is not done.
+    /// - The errors of [`DistributedLock::acquire`](crate::DistributedLock::acquire). A busy lock
+    ///   means that the period is not done.
     /// - [`LockError::Invalid`] for a shared lock, for one with
-    ///   [`keep_for`](DistributedLock::keep_for), for an unknown time zone, and if the period ended
-    ///   more than half a period ago. It is also returned beyond the limit for [catching
-    ///   up](crate::Period::at).
+    ///   [`keep_for`](crate::DistributedLock::keep_for), for an unknown time zone, and if the
+    ///   period ended more than half a period ago. It is also returned beyond the limit for
+    ///   [catching up](crate::Period::at).
     /// - [`LockError::Unsupported`] if the store cannot keep a lock for an arbitrary duration.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.
     /// - [`LockError::TooManyStarts`] at the limit of [`with_max_starts`](Self::with_max_starts).
@@ -176,7 +175,8 @@ impl OncePer {
     ///
     /// # Errors
     ///
-    /// The errors of `acquire` and of [`DistributedLock::try_acquire`].
+    /// The errors of `acquire` and of
+    /// [`DistributedLock::try_acquire`](crate::DistributedLock::try_acquire).
     ///
     /// # Cancel safety
     ///

@@ -3,8 +3,6 @@
 use std::time::Duration;
 
 use super::OncePer;
-#[cfg(doc)]
-use crate::api::lock::DistributedLock;
 use crate::jobs::history::no_result::ReportOptions;
 use crate::telemetry::jobs::JobLog;
 
@@ -91,9 +89,9 @@ impl OncePer {
         self
     }
 
-    /// Computes the periods of [`once_per`](DistributedLock::once_per) in a time zone such as
-    /// `Europe/Berlin` or `UTC`, instead of the system's time zone. All machines must use the same
-    /// zone.
+    /// Computes the periods of [`once_per`](crate::DistributedLock::once_per) in a time zone such
+    /// as `Europe/Berlin` or `UTC`, instead of the system's time zone. All machines must use the
+    /// same zone.
     pub fn with_time_zone(mut self, zone: impl Into<String>) -> Self {
         self.time_zone = Some(zone.into());
         self
