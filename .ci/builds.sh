@@ -115,13 +115,15 @@ packages() {
 # released_programs COMMIT FOLDER: a package there with the examples and the README's code of that
 # release.
 released_programs() {
-    local release=$1 folder=$2/programs-$1
+    local release=$1 folder=$2/programs-$1 example
     git cat-file -e "$release" || die "this checkout lacks the release $release: run git fetch --unshallow"
     mkdir -p "$folder/src"
     git archive "$release" README.md ':(glob)examples/**/*.rs' | tar -x -C "$folder"
     git archive "$release" ':(glob)lock-*/examples/**' | tar -x -C "$folder" --strip-components 1
-    # This recipe has tests, and no `main`.
-    [ ! -e "$folder/examples/testing.rs" ] || echo 'fn main() {}' >>"$folder/examples/testing.rs"
+    # These examples have tests, and no `main`.
+    for example in "$folder"/examples/{memcached,testing}.rs; do
+        [ ! -e "$example" ] || echo 'fn main() {}' >>"$example"
+    done
     # This recipe is a library.
     [ ! -d "$folder/examples/two_locks" ] ||
         { cat "$folder/examples/two_locks/mod.rs" && echo 'fn main() {}'; } >"$folder/examples/two_locks/main.rs"
