@@ -368,8 +368,9 @@ pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     let polite = locks(&fixture).await.lock(key.name());
     let polite = polite.with_options(patient());
     for _ in 0..3 {
-        // At a high latency, the other client checks for waiters only every ten seconds.
-        let guard = timeout(2 * BOUND, polite.acquire()).await;
+        // The long run has a high latency, at which the other client checks for waiters only every
+        // ten seconds. With that limit, this case does not detect missing wake-ups.
+        let guard = timeout(scaled(BOUND, 2 * BOUND), polite.acquire()).await;
         let guard = guard.expect("the waiter is served in the end");
         drop(guard.expect("the lock becomes free"));
     }
