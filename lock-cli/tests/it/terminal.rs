@@ -296,6 +296,24 @@ fn a_nested_run_tells_of_the_wait_for_a_dead_server_too() {
     kill_process(stage.pid("pid"), Signal::KILL).unwrap();
 }
 
+#[test]
+fn a_nested_run_tells_of_a_dead_server_only_once() {
+    let mut stage = Stage::new();
+    stage.server.stop();
+    let run = "FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 1 -- true";
+    let _person = Terminal::start(
+        &stage,
+        &format!("script -q -c '{run}' screen; echo > ended"),
+    );
+    stage.read("ended");
+    let screen = stage.read("screen");
+    assert_eq!(
+        screen.matches("waiting for the store").count(),
+        1,
+        "{screen}"
+    );
+}
+
 const CTRL_S: &str = "\x13";
 
 /// Waits for the lock, and writes the exit code of the command that follows to `code`.

@@ -104,9 +104,11 @@ pub(crate) async fn acquire(
     period: Option<&Period>,
 ) -> Result<Held, Failure> {
     let is_early = period.is_some_and(|period| period.remaining() < EARLY_START);
+    let mut is_explained = false;
     // If an outer `fencelock` holds the lock, waiting could deadlock. Still make one attempt,
     // because a shared lock or a semaphore may have room for this process too.
-    let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer_lock(store, run)).await;
+    let outer = outer_lock(store, run, &mut is_explained);
+    let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
     let tell = |text: String| log_state(run, &text);
@@ -117,7 +119,9 @@ pub(crate) async fn acquire(
     if waits && (is_logged || is_watched) {
         match take(store, run, period, false).await {
             Err(error) if error.is_retryable() && !error.is_busy() && is_watched => {
-                log::say(&format_args!("waiting for the store: {error}"));
+                if !is_explained {
+                    log::say(&format_args!("waiting for the store: {error}"));
+                }
             }
             Err(error) if error.is_retryable() && is_logged => tell(reason_to_wait(&error)),
             Err(error) if error.is_retryable() => notice = Some(reason_to_wait(&error)),
@@ -178,10 +182,10 @@ fn reason_to_wait(error: &LockError) -> String {
 }
 
 /// One of the locks that an outer `fencelock` holds.
-async fn outer_lock(store: &Store, run: &Run) -> Option<DistributedLock> {
+async fn outer_lock(store: &Store, run: &Run, is_explained: &mut bool) -> Option<DistributedLock> {
     for key in &run.keys {
         let lock = store.locks.lock(key);
-        if runs_under(store, &lock, run).await {
+        if runs_under(store, &lock, run, is_explained).await {
             return Some(lock);
         }
     }

@@ -1,7 +1,6 @@
 //! Lets a nested `fencelock` detect the locks that the outer ones hold, to avoid a deadlock.
 
 use std::env;
-use std::mem;
 use std::time::Duration;
 
 use fencelock::{DistributedLock, FencingToken, LockKey};
@@ -18,8 +17,14 @@ pub(crate) const TOKENS: &str = "FENCELOCK_TOKENS";
 pub(crate) const PREFIX: &str = "FENCELOCK_PREFIX";
 
 /// Whether an outer `fencelock run` holds the lock. Transient errors are retried, because a false
-/// negative would deadlock this process.
-pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run) -> bool {
+/// negative would deadlock this process. `is_explained` records that the terminal shows the reason
+/// for that wait.
+pub(crate) async fn runs_under(
+    store: &Store,
+    lock: &DistributedLock,
+    run: &Run,
+    is_explained: &mut bool,
+) -> bool {
     let Ok(marks) = env::var(TOKENS) else {
         return false;
     };
@@ -29,14 +34,13 @@ pub(crate) async fn runs_under(store: &Store, lock: &DistributedLock, run: &Run)
     let name = lock.key().as_str().strip_prefix(prefix.as_str());
     let name = name.filter(|_| prefix != lock.key().prefix());
     let same = name.map(|name| store.locks.clone().with_prefix(&prefix).lock(name));
-    let mut explains_wait = true;
     for lock in [Some(lock), same.as_ref()].into_iter().flatten() {
         let holder = loop {
             match lock.status().await {
                 Ok(Some(holder)) => break holder,
                 Err(error) if error.is_retryable() && !run.one_attempt => {
-                    if mem::take(&mut explains_wait) {
-                        notice::show(&format!("waiting for the store: {error}"));
+                    if !*is_explained {
+                        *is_explained = notice::show(&format!("waiting for the store: {error}"));
                     }
                     sleep(Duration::from_millis(100)).await;
                 }

@@ -28,21 +28,19 @@ pub(super) async fn with_notice<F: Future + Unpin>(
     wait.await
 }
 
-/// Prints as much of `notice` as a terminal on standard error accepts now.
-pub(super) fn show(notice: &str) {
-    if io::stderr().is_terminal() {
-        show_on(io::stderr(), notice);
-    }
+/// Prints as much of `notice` as a terminal on standard error accepts now. Returns whether it
+/// printed anything.
+pub(super) fn show(notice: &str) -> bool {
+    io::stderr().is_terminal() && show_on(io::stderr(), notice)
 }
 
 /// A write to a paused or full terminal must not block. Even on another thread, it would keep the
 /// command from changing the terminal's modes.
-fn show_on(terminal: impl AsFd, notice: &str) {
-    if let Ok(terminal) = reopen_nonblocking(terminal)
-        && !may_stop_on_output(&terminal)
-    {
-        let _ = rustix::io::write(terminal, log::line(&notice).as_bytes());
-    }
+fn show_on(terminal: impl AsFd, notice: &str) -> bool {
+    reopen_nonblocking(terminal).is_ok_and(|terminal| {
+        !may_stop_on_output(&terminal)
+            && rustix::io::write(terminal, log::line(&notice).as_bytes()).is_ok()
+    })
 }
 
 /// Other processes share the flags of an inherited descriptor, so these must not change.
