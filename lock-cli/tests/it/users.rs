@@ -5,6 +5,7 @@ use std::fs::{self, File};
 use rustix::process::{Signal, kill_process};
 
 use crate::common::{Stage, Tool, eventually, is_alive, printed};
+use crate::terminal::Terminal;
 
 /// A stage for steps of other users. `None` if the test is skipped.
 fn stage_of_root() -> Option<Stage> {
@@ -56,8 +57,44 @@ fn a_process_that_su_leaves_behind_gets_the_grace_to_finish() {
     assert_eq!(fs::read_to_string(stage.path("log")).unwrap(), "late\n");
 }
 
-/// Runs its arguments as `nobody`, who may use sudo in this mount namespace only. That user may
-/// have no access to the build directory, so it gets a copy of the program.
+/// Waits for the lock as `nobody`, who cannot open the terminals of root. That user may have no
+/// access to the build directory, so it gets a copy of the program.
+const WAITER: &str =
+    "cp \"$FENCELOCK\" fencelock; runuser -u nobody -- ./fencelock run --key k --wait 5m -- true";
+
+#[test]
+fn another_user_is_told_of_a_long_wait() {
+    let Some(stage) = stage_of_root() else { return };
+    stage.server.cli(&["SET", "k", "other"]);
+    let shell = format!("script -qf -c '{WAITER}' screen; echo > ended");
+    let _person = Terminal::start(&stage, &shell);
+    let reason = "waiting for the lock, which is held";
+    eventually(reason, || stage.read("screen").contains(reason));
+    stage.server.cli(&["DEL", "k"]);
+    stage.read("ended");
+}
+
+#[test]
+fn the_notice_of_a_wait_appears_on_no_other_terminal_than_standard_error() {
+    let Some(stage) = stage_of_root() else { return };
+    stage.server.cli(&["SET", "k", "other"]);
+    fs::write(
+        stage.path("job"),
+        format!("{WAITER} 2> $OUTER; echo $? > code"),
+    )
+    .unwrap();
+    let shell = "OUTER=$(tty) script -qf -c 'sh job' screen; echo > ended";
+    let _person = Terminal::start(&stage, shell);
+    eventually("it waits", || stage.waiters() == 1);
+    stage.server.cli(&["PEXPIRE", "k", "3000"]);
+    stage.read("ended");
+    assert_eq!(stage.read("code"), "0");
+    let screen = stage.read("screen");
+    assert!(!screen.contains("waiting"), "{screen}");
+}
+
+/// Runs its arguments as `nobody`, who may use sudo in this mount namespace only. Like
+/// [`WAITER`], it gets a copy of the program.
 const AS_NOBODY: &str = "set -e
     echo 'Defaults !fqdn, !syslog, !use_pty' > sudoers
     echo 'nobody ALL=(daemon) NOPASSWD: ALL' >> sudoers

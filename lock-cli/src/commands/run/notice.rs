@@ -46,10 +46,11 @@ fn show_on(terminal: impl AsFd, notice: &str) -> bool {
 /// Other processes share the flags of an inherited descriptor, so these must not change.
 fn reopen_nonblocking(terminal: impl AsFd) -> rustix::io::Result<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    ttyname(terminal, Vec::new())
+    ttyname(&terminal, Vec::new())
         .and_then(|path| open(path, flags, Mode::empty()))
-        // After `su`, the terminal belongs to another user.
-        .or_else(|_| open("/dev/tty", flags, Mode::empty()))
+        // After `su`, the terminal belongs to another user. `/dev/tty` is the controlling terminal,
+        // and `tcgetpgrp` fails on any other.
+        .or_else(|_| tcgetpgrp(&terminal).and_then(|_| open("/dev/tty", flags, Mode::empty())))
 }
 
 /// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
