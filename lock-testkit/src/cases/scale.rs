@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 
 use super::{
     BOUND, HOLD, LEASE, MILLISECOND, OP, SECOND, affordable, assert_outlives, attempt, comes_free,
-    cut_connections, eager, eventually, hold, is_free, is_paused, key, locks, owner, release,
-    scaled, unrenewed, watched_locks, with_all,
+    cut_connections, eager, eventually, extra_latency, hold, is_free, is_paused, key, locks, owner,
+    release, scaled, unrenewed, watched_locks, with_all,
 };
 use crate::child_processes;
 use crate::faulty::{Effect, Faulty, Op};
@@ -36,7 +36,10 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
         scaled((6 * LEASE, 24, 3 * SECOND), (3 * LEASE, 6, 9 * LEASE))
     };
     let renewal = RenewalPolicy::per_ttl(often);
-    drop(hold(&unrenewed(&locks, &key(&fixture, "first"))).await);
+    let first = key(&fixture, "first");
+    // Each batch of renewals has a task, and at a high latency more batches are in flight.
+    let limit = 50 + extra_latency(&oracle, &first).await.as_millis() as usize / 5;
+    drop(hold(&unrenewed(&locks, &first)).await);
     let leaks = LeakCheck::start();
     let names: Vec<_> = (0..affordable(&fixture, scaled(256, 10_000)))
         .map(|_| key(&fixture, "k"))
@@ -58,8 +61,6 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
         most = leaks.extra().max(most);
         sleep(100 * MILLISECOND).await;
     }
-    // Each batch of renewals has a task, and at a high latency many batches are in flight.
-    let limit = scaled(50, 200);
     assert!(most < limit, "{most} tasks for {} locks", guards.len());
     for guard in guards.iter().step_by(guards.len() / 40) {
         assert_outlives(&fixture, &oracle, guard).await;

@@ -411,6 +411,15 @@ pub(crate) async fn is_free(backend: &impl LockBackend, key: &LockKey) -> bool {
     inspect(backend, key).await.is_none()
 }
 
+/// How much longer than 30 ms the store takes for a request. Only this part extends a case's limit.
+pub(crate) async fn extra_latency(backend: &impl LockBackend, key: &LockKey) -> Duration {
+    // The first request may have to connect.
+    inspect(backend, key).await;
+    let start = Moment::now();
+    inspect(backend, key).await;
+    start.elapsed().saturating_sub(30 * MILLISECOND)
+}
+
 /// The remaining time of the entry of `key`, which must exist and have an expiry time.
 pub(crate) async fn remaining(backend: &impl LockBackend, key: &LockKey) -> Duration {
     let holder = backend

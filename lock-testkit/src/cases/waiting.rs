@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::{
     ANSWER, BOUND, EARLY, HOLD, MILLISECOND, OP, SHORT, affordable, answered, assert_lasts,
-    case_timeout, distant_locks, eager, eventually, is_free, is_out_of_time, is_paused, key,
+    distant_locks, eager, eventually, extra_latency, is_free, is_out_of_time, is_paused, key,
     labelled, locks, owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
 };
 use crate::faulty::{Effect, Op};
@@ -128,11 +128,14 @@ pub async fn a_waiter_is_served_after_a_release<F: Fixture>(fixture: F) {
 pub async fn a_hundred_waiters_are_all_served<F: Fixture>(fixture: F) {
     let (key, holder) = (key(&fixture, "k"), fixture.client().await);
     let (me, of_each) = (owner(), affordable(&fixture, scaled(25, 250)));
+    // A turn takes up to four requests.
+    let turns = u32::try_from(4 * of_each).expect("a small count");
+    let wait = 12 * BOUND + turns * 4 * extra_latency(&holder, &key).await;
     take(&fixture, &holder, &key, &me, HOLD).await;
     let mut waiters = JoinSet::new();
     for _ in 0..4 {
         let lock = locks(&fixture).await.lock(key.name());
-        let lock = lock.with_options(patient()).with_wait(case_timeout());
+        let lock = lock.with_options(patient()).with_wait(wait);
         for _ in 0..of_each {
             let lock = lock.clone();
             waiters.spawn(async move {
@@ -348,6 +351,8 @@ pub async fn a_waiter_is_served_although_wakeups_are_lost<F: Fixture>(fixture: F
 /// store decides how soon.
 pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     let (key, is_over) = (key(&fixture, "k"), Arc::new(AtomicBool::new(false)));
+    // The other client checks for waiters every 32 round trips, and several checks can miss one.
+    let limit = BOUND + 5 * 32 * extra_latency(&fixture.client().await, &key).await;
     // Its next attempt takes time to arrive, like that of any client. A polling waiter can come in
     // between.
     let greedy = distant_locks(&fixture).await.1.lock(key.name());
@@ -368,9 +373,7 @@ pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     let polite = locks(&fixture).await.lock(key.name());
     let polite = polite.with_options(patient());
     for _ in 0..3 {
-        // The long run has a high latency, at which the other client checks for waiters only every
-        // ten seconds. With that limit, this case does not detect missing wake-ups.
-        let guard = timeout(scaled(BOUND, 2 * BOUND), polite.acquire()).await;
+        let guard = timeout(limit, polite.acquire()).await;
         let guard = guard.expect("the waiter is served in the end");
         drop(guard.expect("the lock becomes free"));
     }
