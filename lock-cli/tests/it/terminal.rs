@@ -314,6 +314,27 @@ fn a_nested_run_tells_of_a_dead_server_only_once() {
     );
 }
 
+#[test]
+fn a_nested_run_tells_of_a_new_reason_to_wait_for_the_store() {
+    let stage = Stage::new();
+    stage
+        .server
+        .cli(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+    stage.server.pause();
+    let run =
+        "echo $$ > pid; FENCELOCK_TOKENS=1@1 exec \"$FENCELOCK\" run --key k --wait 5m -- true";
+    let _person = Terminal::start(&stage, &format!("script -qf -c '{run}' screen"));
+    let is_told = |reason| {
+        let is_notice =
+            |line: &str| line.contains("waiting for the store") && line.contains(reason);
+        stage.read("screen").lines().any(is_notice)
+    };
+    eventually("it tells of the silent server", || is_told(""));
+    stage.server.resume();
+    eventually("it tells of the rejection", || is_told("NOREPLICAS"));
+    kill_process(stage.pid("pid"), Signal::KILL).unwrap();
+}
+
 const CTRL_S: &str = "\x13";
 
 /// Waits for the lock, and writes the exit code of the command that follows to `code`.

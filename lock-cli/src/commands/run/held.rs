@@ -13,7 +13,7 @@ use fencelock::{
 use tokio::time::timeout;
 
 use crate::commands::run::nesting::runs_under;
-use crate::commands::run::notice::with_notice;
+use crate::commands::run::notice::{self, with_notice};
 use crate::duration::for_people;
 use crate::exit;
 use crate::failure::Failure;
@@ -104,10 +104,10 @@ pub(crate) async fn acquire(
     period: Option<&Period>,
 ) -> Result<Held, Failure> {
     let is_early = period.is_some_and(|period| period.remaining() < EARLY_START);
-    let mut is_explained = false;
+    let mut shown = None;
     // If an outer `fencelock` holds the lock, waiting could deadlock. Still make one attempt,
     // because a shared lock or a semaphore may have room for this process too.
-    let outer = outer_lock(store, run, &mut is_explained);
+    let outer = outer_lock(store, run, &mut shown);
     let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
@@ -119,8 +119,9 @@ pub(crate) async fn acquire(
     if waits && (is_logged || is_watched) {
         match take(store, run, period, false).await {
             Err(error) if error.is_retryable() && !error.is_busy() && is_watched => {
-                if !is_explained {
-                    log::say(&format_args!("waiting for the store: {error}"));
+                let line = notice::of_store(&error);
+                if shown.as_ref() != Some(&line) {
+                    log::say(&line);
                 }
             }
             Err(error) if error.is_retryable() && is_logged => tell(reason_to_wait(&error)),
@@ -182,10 +183,14 @@ fn reason_to_wait(error: &LockError) -> String {
 }
 
 /// One of the locks that an outer `fencelock` holds.
-async fn outer_lock(store: &Store, run: &Run, is_explained: &mut bool) -> Option<DistributedLock> {
+async fn outer_lock(
+    store: &Store,
+    run: &Run,
+    shown: &mut Option<String>,
+) -> Option<DistributedLock> {
     for key in &run.keys {
         let lock = store.locks.lock(key);
-        if runs_under(store, &lock, run, is_explained).await {
+        if runs_under(store, &lock, run, shown).await {
             return Some(lock);
         }
     }

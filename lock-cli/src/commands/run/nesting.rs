@@ -17,13 +17,13 @@ pub(crate) const TOKENS: &str = "FENCELOCK_TOKENS";
 pub(crate) const PREFIX: &str = "FENCELOCK_PREFIX";
 
 /// Whether an outer `fencelock run` holds the lock. Transient errors are retried, because a false
-/// negative would deadlock this process. `is_explained` records that the terminal shows the reason
-/// for that wait.
+/// negative would deadlock this process. `shown` receives the notice of that wait, if the terminal
+/// shows one.
 pub(crate) async fn runs_under(
     store: &Store,
     lock: &DistributedLock,
     run: &Run,
-    is_explained: &mut bool,
+    shown: &mut Option<String>,
 ) -> bool {
     let Ok(marks) = env::var(TOKENS) else {
         return false;
@@ -39,8 +39,8 @@ pub(crate) async fn runs_under(
             match lock.status().await {
                 Ok(Some(holder)) => break holder,
                 Err(error) if error.is_retryable() && !run.one_attempt => {
-                    if !*is_explained {
-                        *is_explained = notice::show(&format!("waiting for the store: {error}"));
+                    if shown.is_none() {
+                        *shown = Some(notice::of_store(&error)).filter(|it| notice::show(it));
                     }
                     sleep(Duration::from_millis(100)).await;
                 }

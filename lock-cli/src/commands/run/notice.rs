@@ -4,6 +4,7 @@ use std::io::{self, IsTerminal as _};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
+use fencelock::LockError;
 use nix::unistd::getpgrp;
 use rustix::fs::{Mode, OFlags, open};
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, ttyname};
@@ -26,6 +27,11 @@ pub(super) async fn with_notice<F: Future + Unpin>(
         show(&notice);
     }
     wait.await
+}
+
+/// The notice of a wait for a store that fails with `error`.
+pub(super) fn of_store(error: &LockError) -> String {
+    format!("waiting for the store: {error}")
 }
 
 /// Prints as much of `notice` as a terminal on standard error accepts now. Returns whether it
