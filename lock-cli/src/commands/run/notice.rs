@@ -35,7 +35,7 @@ pub(super) fn of_store(error: &LockError) -> String {
 }
 
 /// Prints as much of `notice` as a terminal on standard error accepts now. Returns whether it
-/// printed anything.
+/// printed all of it.
 pub(super) fn show(notice: &str) -> bool {
     io::stderr().is_terminal() && show_on(io::stderr(), notice)
 }
@@ -43,9 +43,10 @@ pub(super) fn show(notice: &str) -> bool {
 /// A write to a paused or full terminal must not block. Even on another thread, it would keep the
 /// command from changing the terminal's modes.
 fn show_on(terminal: impl AsFd, notice: &str) -> bool {
+    let line = log::line(&notice);
     reopen_nonblocking(terminal).is_ok_and(|terminal| {
         !may_stop_on_output(&terminal)
-            && rustix::io::write(terminal, log::line(&notice).as_bytes()).is_ok()
+            && rustix::io::write(terminal, line.as_bytes()) == Ok(line.len())
     })
 }
 
@@ -87,11 +88,12 @@ mod tests {
 
         let (shown, has_shown) = mpsc::channel();
         thread::spawn(move || {
-            show_on(&terminal, &"x".repeat(1 << 20));
-            shown.send(terminal)
+            let is_complete = show_on(&terminal, &"x".repeat(1 << 20));
+            shown.send((terminal, is_complete))
         });
-        let terminal = has_shown.recv_timeout(Duration::from_secs(60));
-        let _terminal = terminal.expect("the notice does not wait for a reader");
+        let outcome = has_shown.recv_timeout(Duration::from_secs(60));
+        let (_terminal, is_complete) = outcome.expect("the notice does not wait for a reader");
+        assert!(!is_complete);
 
         let mut start = [0; 12];
         rustix::io::read(&screen, &mut start).unwrap();
