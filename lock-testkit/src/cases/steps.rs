@@ -77,13 +77,13 @@ pub(crate) fn key<F: Fixture>(fixture: &F, name: &str) -> LockKey {
     LockKey::with_prefix(fixture.prefix(), name).expect("a valid key")
 }
 
+fn is_long_run() -> bool {
+    std::env::var_os("FENCELOCK_LONG").is_some()
+}
+
 /// `usual`, or `long` if the environment variable `FENCELOCK_LONG` is set.
 pub(crate) fn scaled<T>(usual: T, long: T) -> T {
-    if std::env::var_os("FENCELOCK_LONG").is_some() {
-        long
-    } else {
-        usual
-    }
+    if is_long_run() { long } else { usual }
 }
 
 /// `count`, or a sixth of it on a [slow](Fixture::SLOW) store.
@@ -411,8 +411,12 @@ pub(crate) async fn is_free(backend: &impl LockBackend, key: &LockKey) -> bool {
     inspect(backend, key).await.is_none()
 }
 
-/// How much longer than 30 ms the store takes for a request. Only this part extends a case's limit.
+/// How much longer than 30 ms the store takes for a request. This extends some limits of the long
+/// run. In the usual run it is zero.
 pub(crate) async fn extra_latency(backend: &impl LockBackend, key: &LockKey) -> Duration {
+    if !is_long_run() {
+        return Duration::ZERO;
+    }
     // The first request may have to connect.
     inspect(backend, key).await;
     let start = Moment::now();

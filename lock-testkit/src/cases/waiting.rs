@@ -351,8 +351,9 @@ pub async fn a_waiter_is_served_although_wakeups_are_lost<F: Fixture>(fixture: F
 /// store decides how soon.
 pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
     let (key, is_over) = (key(&fixture, "k"), Arc::new(AtomicBool::new(false)));
-    // The other client checks for waiters every 32 round trips, and several checks can miss one.
-    let limit = BOUND + 5 * 32 * extra_latency(&fixture.client().await, &key).await;
+    // The other client checks for waiters every 32 round trips. One check can come too early.
+    let two_checks = 2 * 32 * extra_latency(&fixture.client().await, &key).await;
+    let limit = BOUND + two_checks.min(BOUND);
     // Its next attempt takes time to arrive, like that of any client. A polling waiter can come in
     // between.
     let greedy = distant_locks(&fixture).await.1.lock(key.name());
