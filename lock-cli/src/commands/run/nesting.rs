@@ -39,8 +39,9 @@ pub(crate) async fn runs_under(
             match lock.status().await {
                 Ok(Some(holder)) => break holder,
                 Err(error) if error.is_retryable() && !run.one_attempt => {
-                    if shown.is_none() {
-                        *shown = Some(notice::of_store(&error)).filter(|it| notice::show(it));
+                    let line = notice::of_store(&error);
+                    if shown.is_none() && notice::show(&line) {
+                        *shown = Some(line);
                     }
                     sleep(Duration::from_millis(100)).await;
                 }
