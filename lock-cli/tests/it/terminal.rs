@@ -335,6 +335,20 @@ fn a_nested_run_tells_of_a_new_reason_to_wait_for_the_store() {
     kill_process(stage.pid("pid"), Signal::KILL).unwrap();
 }
 
+#[test]
+fn a_notice_follows_standard_error_that_was_opened_as_dev_tty() {
+    let mut stage = Stage::new();
+    stage.server.stop();
+    let run = "FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 1 -- true 2>&9";
+    let job = format!("script -q -c '{run}' inner 9> /dev/tty > /dev/null");
+    fs::write(stage.path("job"), job).unwrap();
+    let _person = Terminal::start(&stage, "script -q -c 'sh job' outer; echo > ended");
+    stage.read("ended");
+    let (outer, inner) = (stage.read("outer"), stage.read("inner"));
+    assert!(outer.contains("waiting for the store"), "{outer}");
+    assert!(!inner.contains("waiting for the store"), "{inner}");
+}
+
 const CTRL_S: &str = "\x13";
 
 /// Waits for the lock, and writes the exit code of the command that follows to `code`.

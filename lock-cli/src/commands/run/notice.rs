@@ -1,4 +1,5 @@
-//! Tells a person at a terminal why `fencelock run` waits. A notice never stops or delays the run.
+//! Tells a person at a terminal why `fencelock run` waits. Writing a notice never blocks or stops
+//! the run. Like any output, it takes room in the buffer of a terminal that nobody reads.
 
 use std::io::{self, IsTerminal as _};
 use std::os::fd::{AsFd, OwnedFd};
@@ -44,20 +45,26 @@ pub(super) fn show(notice: &str) -> bool {
 /// command from changing the terminal's modes.
 fn show_on(terminal: impl AsFd, notice: &str) -> bool {
     let line = log::line(&notice);
-    reopen_nonblocking(terminal).is_ok_and(|terminal| {
+    reopen_nonblocking(terminal).is_some_and(|terminal| {
         !may_stop_on_output(&terminal)
             && rustix::io::write(terminal, line.as_bytes()) == Ok(line.len())
     })
 }
 
 /// Other processes share the flags of an inherited descriptor, so these must not change.
-fn reopen_nonblocking(terminal: impl AsFd) -> rustix::io::Result<OwnedFd> {
+fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    ttyname(&terminal, Vec::new())
-        .and_then(|path| open(path, flags, Mode::empty()))
-        // After `su`, the terminal belongs to another user. `/dev/tty` is the controlling terminal,
-        // and `tcgetpgrp` fails on any other.
-        .or_else(|_| tcgetpgrp(&terminal).and_then(|_| open("/dev/tty", flags, Mode::empty())))
+    let by_name = match ttyname(&terminal, Vec::new()) {
+        // Opening the name of a master side would create a new terminal.
+        Ok(path) if path.to_bytes().ends_with(b"/ptmx") => return None,
+        path => path.and_then(|path| open(path, flags, Mode::empty())),
+    };
+    // After `su`, the terminal belongs to another user.
+    let reopened = by_name.or_else(|_| open("/dev/tty", flags, Mode::empty()));
+    // `/dev/tty` is the controlling terminal, and `tcgetpgrp` fails on any other.
+    reopened
+        .ok()
+        .filter(|reopened| tcgetpgrp(reopened) == tcgetpgrp(&terminal))
 }
 
 /// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
@@ -98,5 +105,11 @@ mod tests {
         let mut start = [0; 12];
         rustix::io::read(&screen, &mut start).unwrap();
         assert_eq!(&start, b"fencelock: x");
+    }
+
+    #[test]
+    fn the_master_side_of_a_terminal_gets_no_notice() {
+        let master = openpt(OpenptFlags::RDWR | OpenptFlags::NOCTTY).unwrap();
+        assert!(!show_on(&master, "waiting"));
     }
 }
