@@ -64,7 +64,7 @@ fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
     // `/dev/tty` is the controlling terminal, and `tcgetpgrp` fails on any other.
     reopened
         .ok()
-        .filter(|reopened| tcgetpgrp(reopened) == tcgetpgrp(&terminal))
+        .filter(|reopened| tcgetpgrp(reopened).err() == tcgetpgrp(&terminal).err())
 }
 
 /// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
