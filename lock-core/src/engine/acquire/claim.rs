@@ -47,8 +47,9 @@
 //! - A waiter makes no claim if it gets no wake-ups and its retry delay can exceed one second.
 //! - A waiter makes no claim if the lock's key, including the prefix, exceeds 495 bytes.
 //! - A waiter makes a claim only after it has seen the holder change. To see a change, it needs the
-//!   store to report an `id` or a fencing token in [`Holder`]. On a record store with a high
-//!   latency, a waiter can go without a busy response for several checks, and so claims late.
+//!   store to report an `id` or a fencing token in [`Holder`].
+//! - A waiter makes a claim only after a busy response. On a record store with a round trip of
+//!   300 ms, it can get none for about 30 s, and then waits longer than the bound above.
 
 use std::num::NonZeroU32;
 use std::pin::pin;
