@@ -51,17 +51,19 @@ fn show_on(terminal: impl AsFd, notice: &str) -> bool {
     })
 }
 
-/// Other processes share the flags of an inherited descriptor, so these must not change.
+/// Opens the same terminal again, or returns `None`. Other processes share the flags of an
+/// inherited descriptor, so these must not change.
 fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
     let by_name = match ttyname(&terminal, Vec::new()) {
-        // Opening the name of a master side would create a new terminal.
+        // This is the master side of a pseudo-terminal. Opening its name would create a new one.
         Ok(path) if path.to_bytes().ends_with(b"/ptmx") => return None,
         path => path.and_then(|path| open(path, flags, Mode::empty())),
     };
     // After `su`, the terminal belongs to another user.
     let reopened = by_name.or_else(|_| open("/dev/tty", flags, Mode::empty()));
-    // `/dev/tty` is the controlling terminal, and `tcgetpgrp` fails on any other.
+    // `/dev/tty` opens the controlling terminal, which may not be `terminal`. `tcgetpgrp` fails on
+    // any other. Compare only the errors, because the foreground job can change between the calls.
     reopened
         .ok()
         .filter(|reopened| tcgetpgrp(reopened).err() == tcgetpgrp(&terminal).err())
