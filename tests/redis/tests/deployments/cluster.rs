@@ -1,5 +1,5 @@
 //! Redis Cluster: locks wherever their key lies, also while its slot moves or a node does not
-//! response.
+//! respond.
 
 use futures_util::future::join_all;
 use lock_testkit::server::RedisCluster;
