@@ -45,8 +45,9 @@
 #[cfg(doc)]
 use crate::{Case, Fixture};
 use hooks::*;
+use sizes::*;
+pub(crate) use sizes::{affordable, case_timeout, scaled};
 use steps::*;
-pub(crate) use steps::{case_timeout, scaled};
 
 pub mod cancellation;
 pub mod counted;
@@ -73,6 +74,7 @@ pub mod release;
 pub mod renewal;
 pub mod scale;
 pub mod shared;
+mod sizes;
 pub(crate) mod steps;
 pub mod waiting;
 

@@ -1,6 +1,6 @@
 //! Bad input for parsers.
 
-use crate::cases::steps::scaled;
+use crate::cases::scaled;
 
 const COUNT: usize = 2000;
 

@@ -8,7 +8,8 @@ use lock_core::{LockBackend as _, Locks};
 use super::Servers;
 use super::steps::*;
 use super::time_limits::assert_in_time;
-use crate::cases::steps::{SECOND, scaled, with_all};
+use crate::cases::scaled;
+use crate::cases::steps::{SECOND, with_all};
 use crate::held_locks::HeldLocks;
 
 /// The time between two renewals of a lock, with the default settings.

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use super::Servers;
 use super::steps::*;
-use crate::cases::steps::{MILLISECOND, SECOND, scaled};
+use crate::cases::scaled;
+use crate::cases::steps::{MILLISECOND, SECOND};
 
 /// Two clients with open connections hold 30 locks each. The round trip grows to 1.1 s for the one
 /// with a ttl of 5 s, and to 7 s for the one with the default ttl. No lock is lost.

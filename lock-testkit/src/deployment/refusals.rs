@@ -4,7 +4,8 @@ use tokio::time::sleep;
 
 use super::steps::*;
 use super::{Password, Servers};
-use crate::cases::steps::{SECOND, hold, scaled};
+use crate::cases::scaled;
+use crate::cases::steps::{SECOND, hold};
 use crate::tcp_proxy::TcpProxy;
 
 /// The server rejects the password of a connected client for 5 s; with `FENCELOCK_LONG`, for a

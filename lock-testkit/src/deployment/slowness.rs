@@ -10,7 +10,8 @@ use tokio::time::sleep;
 use super::Servers;
 use super::steps::*;
 use super::time_limits::{assert_in_time, check_deadline, missed_limit};
-use crate::cases::steps::{SECOND, eventually_within, hold, scaled, with_all};
+use crate::cases::scaled;
+use crate::cases::steps::{SECOND, eventually_within, hold, with_all};
 use crate::skip::skip;
 use crate::tcp_proxy::{LateCopy, TcpProxy};
 

@@ -12,7 +12,8 @@ use tokio::time::sleep;
 
 use super::Servers;
 use super::steps::*;
-use crate::cases::steps::{SECOND, eventually_within, hold, owner, scaled, with_all};
+use crate::cases::scaled;
+use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
 use crate::erased::Client;
 
 /// What [`Deployment::change_user`](super::Deployment::change_user) does.

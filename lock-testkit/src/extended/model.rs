@@ -5,7 +5,8 @@ use lock_core::backend::UNLIMITED;
 use lock_core::{Capabilities, LockBackend as _, Moment, Renew};
 
 use super::steps::{Comparison, OWNERS, Step};
-use crate::cases::steps::{affordable, case_timeout, is_paused, key, scaled};
+use crate::cases::steps::{is_paused, key};
+use crate::cases::{affordable, case_timeout, scaled};
 use crate::progress::{is_out_of_time, report_progress};
 use crate::{Fixture, seed};
 
