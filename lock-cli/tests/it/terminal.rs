@@ -373,17 +373,47 @@ fn the_notice_of_a_wait_does_not_stop_a_background_job() {
     assert_a_long_wait_ends(&format!("stty tostop; ({}) &", waiter("true")), "");
 }
 
+const UNSHARE: &str = "unshare --map-root-user --pid --fork --mount-proc";
+
+/// Whether [`UNSHARE`] works. If not, the test is skipped.
+fn can_unshare() -> bool {
+    let probe = Command::new("sh")
+        .args(["-c", &format!("{UNSHARE} true")])
+        .output();
+    let is_allowed = probe.unwrap().status.success();
+    if !is_allowed {
+        lock_testkit::skip("the system allows no such namespace");
+    }
+    is_allowed
+}
+
 #[test]
 fn the_notice_of_a_wait_does_not_stop_a_background_job_in_a_pid_namespace() {
-    let unshare = "unshare --map-root-user --pid --fork --mount-proc";
-    let probe = Command::new("sh")
-        .args(["-c", &format!("{unshare} true")])
-        .output();
-    if !probe.unwrap().status.success() {
-        return lock_testkit::skip("the system allows no such namespace");
+    if !can_unshare() {
+        return;
     }
-    let line = format!("stty tostop; {unshare} sh -c '{}' &", waiter("true"));
+    let line = format!("stty tostop; {UNSHARE} sh -c '{}' &", waiter("true"));
     assert_a_long_wait_ends(&line, "");
+}
+
+/// Without `/proc`, a terminal has no name.
+#[test]
+fn a_notice_for_a_nameless_master_side_appears_on_no_other_terminal() {
+    if !can_unshare() {
+        return;
+    }
+    let mut stage = Stage::new();
+    stage.server.stop();
+    let job = "mount -t tmpfs none /proc &&
+        FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 1 -- true 2<> /dev/ptmx
+        echo $? > code";
+    fs::write(stage.path("job"), job).unwrap();
+    let shell = format!("script -q -c '{UNSHARE} sh job' screen; echo > ended");
+    let _person = Terminal::start(&stage, &shell);
+    stage.read("ended");
+    assert_eq!(stage.read("code"), "69");
+    let screen = stage.read("screen");
+    assert!(!screen.contains("waiting"), "{screen}");
 }
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fencelock::LockError;
 use nix::unistd::getpgrp;
-use rustix::fs::{Mode, OFlags, open};
+use rustix::fs::{Mode, OFlags, fstat, open, stat};
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, ttyname};
 use tokio::time::timeout;
 
@@ -54,19 +54,23 @@ fn show_on(terminal: impl AsFd, notice: &str) -> bool {
 /// Opens the same terminal again, or returns `None`. Other processes share the flags of an
 /// inherited descriptor, so these must not change.
 fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
+    if is_master_side(&terminal) {
+        return None;
+    }
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
-    let by_name = match ttyname(&terminal, Vec::new()) {
-        // This is the master side of a pseudo-terminal. Opening its name would create a new one.
-        Ok(path) if path.to_bytes().ends_with(b"/ptmx") => return None,
-        path => path.and_then(|path| open(path, flags, Mode::empty())),
-    };
-    // After `su`, the terminal belongs to another user.
-    let reopened = by_name.or_else(|_| open("/dev/tty", flags, Mode::empty()));
-    // `/dev/tty` opens the controlling terminal, which may not be `terminal`. `tcgetpgrp` fails on
-    // any other. Compare only the errors, because the foreground job can change between the calls.
-    reopened
+    ttyname(&terminal, Vec::new())
+        .and_then(|path| open(path, flags, Mode::empty()))
+        // After `su`, the terminal belongs to another user.
+        .or_else(|_| open("/dev/tty", flags, Mode::empty()))
         .ok()
+        // `/dev/tty` opens the controlling terminal, and `tcgetpgrp` fails on any other. Compare
+        // only the errors, because the foreground job can change between the calls.
         .filter(|reopened| tcgetpgrp(reopened).err() == tcgetpgrp(&terminal).err())
+}
+
+/// The master side of a pseudo-terminal cannot be opened again: its device creates a new one.
+fn is_master_side(terminal: impl AsFd) -> bool {
+    stat("/dev/ptmx").is_ok_and(|ptmx| fstat(terminal).is_ok_and(|it| it.st_rdev == ptmx.st_rdev))
 }
 
 /// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
