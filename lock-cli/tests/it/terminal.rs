@@ -396,7 +396,7 @@ fn the_notice_of_a_wait_does_not_stop_a_background_job_in_a_pid_namespace() {
     assert_a_long_wait_ends(&line, "");
 }
 
-/// Without `/proc`, a terminal has no name.
+/// Without `/proc` and `/dev/ptmx`, no path shows that a terminal is a master side.
 #[test]
 fn a_notice_for_a_nameless_master_side_appears_on_no_other_terminal() {
     if !can_unshare() {
@@ -404,8 +404,9 @@ fn a_notice_for_a_nameless_master_side_appears_on_no_other_terminal() {
     }
     let mut stage = Stage::new();
     stage.server.stop();
-    let job = "mount -t tmpfs none /proc &&
-        FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 1 -- true 2<> /dev/ptmx
+    let job = "exec 3<> /dev/ptmx
+        mount -t tmpfs none /proc && mount --bind /dev/null /dev/ptmx &&
+        FENCELOCK_TOKENS=1@1 \"$FENCELOCK\" run --key k --wait 1 -- true 2>&3
         echo $? > code";
     fs::write(stage.path("job"), job).unwrap();
     let shell = format!("script -q -c '{UNSHARE} sh job' screen; echo > ended");

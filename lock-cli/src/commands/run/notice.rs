@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use fencelock::LockError;
 use nix::unistd::getpgrp;
-use rustix::fs::{Mode, OFlags, fstat, open, stat};
+use rustix::fs::{Mode, OFlags, open};
 use rustix::termios::{LocalModes, tcgetattr, tcgetpgrp, ttyname};
 use tokio::time::timeout;
 
@@ -54,7 +54,9 @@ fn show_on(terminal: impl AsFd, notice: &str) -> bool {
 /// Opens the same terminal again, or returns `None`. Other processes share the flags of an
 /// inherited descriptor, so these must not change.
 fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
-    if is_master_side(&terminal) {
+    // The master side of a pseudo-terminal cannot be opened again: its device creates a new one.
+    #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
+    if rustix::pty::ptsname(&terminal, Vec::new()).is_ok() {
         return None;
     }
     let flags = OFlags::WRONLY | OFlags::NONBLOCK | OFlags::NOCTTY | OFlags::CLOEXEC;
@@ -66,11 +68,6 @@ fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
         // `/dev/tty` opens the controlling terminal, and `tcgetpgrp` fails on any other. Compare
         // only the errors, because the foreground job can change between the calls.
         .filter(|reopened| tcgetpgrp(reopened).err() == tcgetpgrp(&terminal).err())
-}
-
-/// The master side of a pseudo-terminal cannot be opened again: its device creates a new one.
-fn is_master_side(terminal: impl AsFd) -> bool {
-    stat("/dev/ptmx").is_ok_and(|ptmx| fstat(terminal).is_ok_and(|it| it.st_rdev == ptmx.st_rdev))
 }
 
 /// After `stty tostop`, a background job is stopped when it writes to its terminal. In a PID
