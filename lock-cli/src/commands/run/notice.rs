@@ -1,5 +1,8 @@
-//! Tells a person at a terminal why `fencelock run` waits. Writing a notice never blocks or stops
-//! the run. Like any output, it takes room in the buffer of a terminal that nobody reads.
+//! Tells a person at a terminal why `fencelock run` waits. [`show`] never blocks or stops the run,
+//! but its output takes room in the buffer of a terminal that nobody reads.
+//!
+//! If the first attempt to acquire finds that the store fails, that is reported with [`log::say`]
+//! instead, which can block like any error message.
 
 use std::io::{self, IsTerminal as _};
 use std::os::fd::{AsFd, OwnedFd};
@@ -55,6 +58,7 @@ fn show_on(terminal: impl AsFd, notice: &str) -> bool {
 /// inherited descriptor, so these must not change.
 fn reopen_nonblocking(terminal: impl AsFd) -> Option<OwnedFd> {
     // The master side of a pseudo-terminal cannot be opened again: its device creates a new one.
+    // `ptsname` succeeds only on that side, and some systems lack it.
     #[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
     if rustix::pty::ptsname(&terminal, Vec::new()).is_ok() {
         return None;
