@@ -356,7 +356,8 @@ impl Connection {
     /// Stops when the pool closes, because the next pool may be on another server. Also stops when
     /// a login hits the server's connection limit, because renewals need the connections more.
     async fn run(self, session: QueueSession, pool_ended: impl Future<Output = ()>) {
-        let (mut session, mut at_limit) = (Some(session), self.login.at_limit.subscribe());
+        let mut session = Some(session);
+        let mut at_limit = self.login.at_limit.subscribe();
         let ended = tokio::select! {
             biased;
             ended = self.serve(&mut session) => ended,

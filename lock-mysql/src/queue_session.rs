@@ -92,7 +92,8 @@ impl QueueSession {
     /// Waits for the turn, keeps it until the waiter has the lock or has gone, and then keeps the
     /// release signal until the release.
     pub(crate) async fn run(&self, wire: &mut Wire) -> Result<(), Ended> {
-        let (turn, seconds) = (&self.turn, self.waiter().max_silence.as_secs());
+        let turn = &self.turn;
+        let seconds = self.waiter().max_silence.as_secs();
         // The sum overflows if the wait was interrupted, as by `max_statement_time`.
         let queue = format!(
             "SET @fencelock = ~0 + (NOT GET_LOCK({turn}, {FOR_EVER}) <=> 1), \

@@ -358,7 +358,8 @@ async fn an_old_waiter_overtakes_a_new_one_which_keeps_waiting() {
     let holder = connect(&server.url()).await;
     let old = connect(&server.url()).await;
     let new = advisory(&server.url()).await;
-    let (old_pid, new_pid) = (pid(&old).await, pid(&new.session).await);
+    let old_pid = pid(&old).await;
+    let new_pid = pid(&new.session).await;
     holder.batch_execute(LOCK).await.unwrap();
     let overtake = async {
         until_blocked(&holder, new_pid, pid(&holder).await).await;
@@ -407,7 +408,8 @@ async fn the_server_detects_an_index_deadlock_only_on_the_connection_of_the_lock
         let holder = advisory(&server.url()).await;
         let other = connect(&server.url()).await;
         let waiter = connect(&server.url()).await;
-        let (other_pid, waiter_pid) = (pid(&other).await, pid(&waiter).await);
+        let other_pid = pid(&other).await;
+        let waiter_pid = pid(&waiter).await;
         holder.session.batch_execute(LOCK).await.unwrap();
         let migrating = if is_same_connection {
             &holder.session

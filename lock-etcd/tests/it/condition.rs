@@ -17,7 +17,8 @@ use crate::support::*;
 
 /// Whether etcd applies a write that depends on `condition`.
 fn writes(server: &EtcdServer, condition: &WriteCondition) -> bool {
-    let (key, revision) = (&condition.key, condition.create_revision);
+    let key = &condition.key;
+    let revision = condition.create_revision;
     let mut command = server.etcdctl();
     command.arg("txn").stdin(Stdio::piped());
     let mut etcdctl = command.stdout(Stdio::piped()).spawn().unwrap();

@@ -248,7 +248,8 @@ pub async fn a_held_lock_is_renewed_for_as_long_as_it_is_held<F: Fixture>(fixtur
 /// The longest of a new client's first reads. A single read can be much faster than the others.
 async fn highest_latency<F: Fixture>(fixture: &F) -> Duration {
     let mut asked = Moment::now();
-    let (client, key) = (fixture.client().await, key(fixture, "k"));
+    let client = fixture.client().await;
+    let key = key(fixture, "k");
     let mut highest = Duration::ZERO;
     for _ in 0..20 {
         assert!(is_free(&client, &key).await);

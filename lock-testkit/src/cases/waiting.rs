@@ -351,7 +351,8 @@ pub async fn a_waiter_is_served_although_wakeups_are_lost<F: Fixture>(fixture: F
 /// A waiter gets the lock although another client takes it again right after each release. The
 /// store decides how soon.
 pub async fn a_waiter_is_served_beside_a_greedy_one<F: Fixture>(fixture: F) {
-    let (key, client) = (key(&fixture, "k"), fixture.client().await);
+    let key = key(&fixture, "k");
+    let client = fixture.client().await;
     // The other client checks for waiters every 32 round trips. One check can come too early.
     let two_checks = 2 * 32 * extra_latency(&client, &key).await;
     let limit = BOUND + two_checks.min(BOUND);

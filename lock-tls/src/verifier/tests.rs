@@ -66,7 +66,8 @@ async fn a_certificate_in_cacert_needs_no_name() {
 #[tokio::test]
 async fn a_certificate_in_cacert_needs_its_key_and_must_not_have_expired() {
     let authority = Authority::new();
-    let (server, impostor) = (authority.elsewhere(), authority.elsewhere());
+    let server = authority.elsewhere();
+    let impostor = authority.elsewhere();
     let client = with_cacert(server.certificate());
     let connected = handshake(client.clone(), server.certificate(), impostor.key()).await;
     assert_fails(connected, "BadSignature");

@@ -19,7 +19,8 @@ async fn the_note_of_either_run_records_the_success_of_both() {
     // The note of a month needs a renewal after its attempt.
     for (per, later) in [(Per::Minute, 30 * SECOND), (Per::Month, 480 * HOUR)] {
         for is_successor_first in [false, true] {
-            let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
+            let store = crate::store();
+            let clock = Clock::at("2027-03-01T02:00:00Z");
             let lost = begin(clock.job(&store, per)).await;
             assert!(store.evict("job"));
             let mut both = [lost, begin(clock.job(&store, per)).await];
@@ -82,7 +83,8 @@ async fn a_repeated_successor_runs_in_its_next_periods() {
 async fn runs_of_different_periods_each_get_a_note() {
     for next in [Per::Minute, Per::Day] {
         for is_successor_first in [false, true] {
-            let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:59Z"));
+            let store = crate::store();
+            let clock = Clock::at("2027-03-01T02:00:59Z");
             let earlier = clock.job(&store, Per::Minute);
             let lost = begin(earlier.clone()).await;
             sleep(SECOND).await;
@@ -103,7 +105,8 @@ async fn runs_of_different_periods_each_get_a_note() {
 
 #[tokio::test(start_paused = true)]
 async fn the_note_of_a_successor_with_any_result_records_the_success() {
-    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
+    let store = crate::store();
+    let clock = Clock::at("2027-03-01T02:00:00Z");
     let lost = begin(clock.job(&store, Per::Day)).await;
     assert!(store.evict("job"));
     drop(begin(clock.job(&store, Per::Day).any_result()).await);
@@ -115,7 +118,8 @@ async fn the_note_of_a_successor_with_any_result_records_the_success() {
 /// calls find their period open.
 #[tokio::test(start_paused = true)]
 async fn the_note_of_any_result_stops_a_second_start() {
-    let (store, clock) = (crate::store(), Clock::at("2027-03-01T02:00:00Z"));
+    let store = crate::store();
+    let clock = Clock::at("2027-03-01T02:00:00Z");
     let _third = begin(clock.job(&store, Per::Hour)).await;
     let start_after = async |delay| {
         sleep(delay).await;

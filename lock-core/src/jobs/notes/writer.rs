@@ -160,7 +160,8 @@ impl NoteWriter {
 
     async fn repeat_steps(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let (store, start) = (Arc::clone(&self.note.context.store), Moment::now());
-        let (mut rejections, mut outage) = (RejectionTimer::default(), store.outages.retrying());
+        let mut rejections = RejectionTimer::default();
+        let mut outage = store.outages.retrying();
         while let Err(error) = self.steps().await {
             if start.elapsed() >= self.timeouts.extended {
                 outage.failed(&error, Keys::Hidden(self.job.key()));
@@ -230,7 +231,8 @@ impl NoteWriter {
 
     /// Chooses the key for the next attempt. The key stays if no other is free, or the read fails.
     async fn move_to_free_key(&mut self) {
-        let (job, period) = (&self.job, &self.period);
+        let job = &self.job;
+        let period = &self.period;
         if let Ok(Found::Room(key)) = job.find_note(USED_UP, period, false, Duration::ZERO).await
             && let Ok(free) = job.note(key)
         {

@@ -94,7 +94,8 @@ impl OncePer {
         waits: bool,
         end: Deadline,
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
-        let (mut rejections, left) = (RejectionTimer::default(), || end.left(&Moment::now()));
+        let mut rejections = RejectionTimer::default();
+        let left = || end.left(&Moment::now());
         let found = loop {
             match guard
                 .run(self.lock.find_note(USED_UP, period, waits, left()))

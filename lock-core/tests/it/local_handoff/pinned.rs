@@ -23,7 +23,8 @@ fn assert_unsupported(error: &LockError) {
 async fn a_guard_from_a_hand_off_can_be_pinned_and_then_ends_the_hand_offs() {
     let backend = Scripted::honest();
     let (first, mut waiting) = queue_of(&handing_off(&backend), 2).await;
-    let (old, requests) = (first.loss(), round_trips(&backend));
+    let old = first.loss();
+    let requests = round_trips(&backend);
     drop(first);
     // The next waiter has not accepted the offer yet.
     assert!(old.__pin_entry(&backend).unwrap_err().is_lost());

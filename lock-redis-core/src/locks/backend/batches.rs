@@ -171,7 +171,8 @@ impl<C: Client> Backend<C> {
             Kind::Attempt { ttl, .. } => {
                 let names = Names::new(locks, ["fence"].into_iter().chain(queue));
                 let keys: Vec<_> = keys.chain(names.iter()).collect();
-                let (ttl, counter_ttl) = (milliseconds(ttl), self.counter_ttl(ttl));
+                let counter_ttl = self.counter_ttl(ttl);
+                let ttl = milliseconds(ttl);
                 let args: Vec<_> = [&*ttl, &*counter_ttl].into_iter().chain(owners).collect();
                 self.try_run(&scripts::ACQUIRE_MANY, &keys, &args).await
             }
