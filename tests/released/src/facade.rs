@@ -8,7 +8,7 @@ use crate::returns;
 types! {
     Outside: fencelock::ForceRelease, fencelock::Lock, fencelock::LockBackend, fencelock::LockName;
     Outside: fencelock::Observer, fencelock::Wakeup, fencelock::Wakeups;
-    Outside: fencelock::BlockingBackend;
+    Outside: fencelock::BlockingBackend, fencelock::LockProvider;
     fencelock::Threaded<Outside>: fencelock::LockBackend;
     fencelock::Observed<Outside>: fencelock::LockBackend;
 }
@@ -24,7 +24,7 @@ same! {
     LossHandle, LossReason, Moment, NameWriter<'_>, Owner, Ownership, PassingOn, Place, Released,
     Renew, RenewRequest<'_>, RenewalPolicy, RetryPolicy, StaleToken, Ticket,
     Election, Leader, LeaderWatch, LocalHandoff, LockSet, LockSetGuard, Quorum, Term, Candidate,
-    AnyLock, AnyLockGuard, CandidateObserver, CheckStatement, CurrentLeader,
+    AnyLock, AnyLockGuard, CandidateObserver, CheckStatement, CurrentLeader, LockSpec,
 }
 
 /// The module `backend`.
@@ -79,7 +79,7 @@ const _: fn(fencelock::blocking::Locks) -> lock_core::blocking::Locks = |same| s
 mod mock {
     use fencelock::mock::{guard, mockall};
 
-    same! { fencelock, lock_core: MockLock, MockLockBackend }
+    same! { fencelock, lock_core: MockLock, MockLockBackend, MockLockProvider }
 
     fn functions() -> mockall::Sequence {
         crate::returns::<Result<fencelock::LockGuard, fencelock::LockError>>(guard("name"));

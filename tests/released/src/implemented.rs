@@ -6,8 +6,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, Busy, Capabilities, ForceRelease, Forced,
-    Holder, Lock, LockBackend, LockError, LockGuard, LockKey, LockName, NameWriter, Observer,
-    Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
+    Holder, Lock, LockBackend, LockError, LockGuard, LockKey, LockName, LockProvider, LockSpec,
+    NameWriter, Observer, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
 };
 
 /// Every lock is held by others.
@@ -87,6 +87,12 @@ impl Lock for Outside {
 
     async fn status(&self) -> Result<Option<Holder>, LockError> {
         Ok(None)
+    }
+}
+
+impl LockProvider for Outside {
+    fn create_lock(&self, _: LockSpec) -> Arc<dyn Lock> {
+        Arc::new(Self(self.0.clone()))
     }
 }
 

@@ -2,12 +2,21 @@
 
 #[cfg(feature = "etcd")]
 mod etcd {
-    use lock_etcd::EtcdBackend;
-    use lock_etcd::lock_core::{BackendError, ForceRelease, LockBackend};
+    use lock_etcd::lock_core::{BackendError, ForceRelease, LockBackend, LockError, LossHandle};
+    use lock_etcd::{EtcdBackend, WriteCondition};
 
-    same! { fencelock, lock_etcd: EtcdBackend }
-    types! { EtcdBackend: Clone, ForceRelease, LockBackend; }
-    functions! { EtcdBackend { without_wakeups: fn(EtcdBackend) -> EtcdBackend, } }
+    same! { fencelock, lock_etcd: EtcdBackend, WriteCondition }
+    types! {
+        EtcdBackend: Clone, ForceRelease, LockBackend;
+        WriteCondition: Clone, Eq;
+    }
+    functions! {
+        EtcdBackend {
+            without_wakeups: fn(EtcdBackend) -> EtcdBackend,
+            write_condition: fn(&EtcdBackend, LossHandle) -> Result<WriteCondition, LockError>,
+        }
+    }
+    fields! { WriteCondition { key: String, create_revision: i64, } }
     builder!(lock_etcd: EtcdBackend, EtcdBackendBuilder);
     credentials!(lock_etcd::EtcdBackendBuilder);
 

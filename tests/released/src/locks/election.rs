@@ -33,6 +33,7 @@ functions! {
         spawn: fn(&Election) -> Candidate,
         with_ttl: fn(Election, Duration) -> Election,
         with_takeover_delay: fn(Election, Duration) -> Election,
+        with_standby_interval: fn(Election, Duration) -> Election,
         with_renewal: fn(Election, RenewalPolicy) -> Election,
         with_metric_label: fn(Election, &'static str) -> Election,
         watch: fn(&Election) -> LeaderWatch,
@@ -77,6 +78,10 @@ fn candidate<F: Future>(candidate: &mut Candidate, term: &Term, work: F) {
     sends::<Result<(), LockError>>(candidate.stop());
     returns::<Result<F::Output, LockError>>(term.run(work));
     sends::<Result<u8, LockError>>(term.run(async { 1 }));
+}
+
+fn observer(observer: &mut CandidateObserver) {
+    sends::<Option<bool>>(observer.changed());
 }
 
 mod candidates {

@@ -1,18 +1,21 @@
 //! Doubles for tests.
 
 use std::panic::{RefUnwindSafe, UnwindSafe};
+use std::sync::Arc;
 
 use lock_core::mock::mockall::predicate;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, Grant, LockBackend, LockError, LockGuard,
-    LockKey, LockName, MockLock, MockLockBackend, Owner, Ownership, RenewRequest, mock,
+    LockKey, LockName, LockSpec, LossHandle, LossReason, MockLock, MockLockBackend,
+    MockLockProvider, Owner, Ownership, RenewRequest, mock,
 };
 
-use crate::sends;
+use crate::{is, sends};
 
 types! {
     MockLock: Default, lock_core::Lock, UnwindSafe, RefUnwindSafe;
     MockLockBackend: Default, LockBackend, UnwindSafe, RefUnwindSafe;
+    MockLockProvider: Default, lock_core::LockProvider, UnwindSafe, RefUnwindSafe;
 }
 
 functions! {
@@ -24,6 +27,23 @@ functions! {
         new: fn() -> MockLockBackend,
         checkpoint: fn(&mut MockLockBackend),
     }
+    MockLockProvider {
+        new: fn() -> MockLockProvider,
+        checkpoint: fn(&mut MockLockProvider),
+    }
+}
+
+const _: fn(&LossHandle, LossReason) = mock::lose;
+
+fn guard_now(key: impl LockName) {
+    is::<Result<LockGuard, LockError>>(mock::guard_now(key));
+}
+
+fn provider(mut provider: MockLockProvider, lock: MockLock) {
+    provider
+        .expect_create_lock()
+        .withf(|spec: &LockSpec| spec.name() == "name")
+        .return_once(|_: LockSpec| Arc::new(lock));
 }
 
 fn guard<N: LockName + Send>(key: N) {

@@ -19,6 +19,7 @@ mod modules;
 mod name;
 mod operator;
 mod policy;
+mod provider;
 mod set;
 mod wrappers;
 
