@@ -83,8 +83,17 @@ fn most_requests_in(time: Duration) -> usize {
     (millis / 7500 + 1) + (millis / 5000 + 1)
 }
 
-async fn assert_is_cheap(server: &Server) {
+/// Counts the requests that pass `proxy` for a while. Returns that time too.
+async fn count_requests(proxy: &TcpProxy) -> (usize, Duration) {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
+    let start = Moment::now();
+    let before = proxy.writes();
+    sleep(if is_long { 60 * SECOND } else { 3 * SECOND }).await;
+    (proxy.writes() - before, start.elapsed())
+}
+
+/// Prints the figures of `docs/benchmarks.md`.
+async fn assert_is_cheap(server: &Server) {
     let _leader = server
         .locks(server.port())
         .lock("k")
@@ -97,17 +106,21 @@ async fn assert_is_cheap(server: &Server) {
     let candidate = election.with_standby_interval(10 * SECOND).spawn();
     server.wait_until_idle(&proxy).await;
 
-    let start = Moment::now();
-    let before = proxy.writes();
-    sleep(if is_long { 60 * SECOND } else { 3 * SECOND }).await;
-    let requests = proxy.writes() - before;
-    let elapsed = start.elapsed();
+    let (requests, elapsed) = count_requests(&proxy).await;
+    println!("with an interval of 10 s: {requests} requests in {elapsed:.0?}");
     assert!(
         requests <= most_requests_in(elapsed),
         "{requests} in {elapsed:?}"
     );
     assert_eq!(server.version(), version, "the standby has written");
     assert!(!candidate.is_leader() && !candidate.has_ended());
+
+    // The control: the same observations notice a standby without an interval.
+    let proxy = TcpProxy::start(server.port());
+    let _queued = server.locks(proxy.port()).election("k").spawn();
+    eventually("the standby writes", async || server.version() != version).await;
+    let (requests, elapsed) = count_requests(&proxy).await;
+    println!("without an interval: {requests} requests in {elapsed:.0?}");
 }
 
 /// The standbys never poll during this test, so only a wake-up or an expiry can start a term.
