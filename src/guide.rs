@@ -17,7 +17,8 @@
 pub mod how_it_works {}
 
 #[doc = include_str!("guide/links.txt")]
-#[doc = include_str!("guide/which-call.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide/which-call.md"))]
+#[cfg_attr(not(doctest), doc = include_str!("guide/which-call.md"))]
 pub mod which_call {}
 
 #[doc = include_str!("guide/links.txt")]
@@ -25,7 +26,8 @@ pub mod which_call {}
 pub mod service {}
 
 #[doc = include_str!("guide/links.txt")]
-#[doc = include_str!("guide/production.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide/production.md"))]
+#[cfg_attr(not(doctest), doc = include_str!("guide/production.md"))]
 pub mod production {}
 
 pub mod recipes;
@@ -51,7 +53,8 @@ pub mod read_write_locks {}
 pub mod redlock {}
 
 #[doc = include_str!("guide/links.txt")]
-#[doc = include_str!("guide/scheduled-jobs.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide/scheduled-jobs.md"))]
+#[cfg_attr(not(doctest), doc = include_str!("guide/scheduled-jobs.md"))]
 pub mod scheduled_jobs {}
 
 #[doc = include_str!("guide/links.txt")]

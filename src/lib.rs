@@ -285,12 +285,12 @@ pub mod guide;
 /// The code of the README files, as tests.
 #[cfg(all(doctest, feature = "macros", feature = "redis"))]
 mod readme {
-    #[doc = fixtures::readme!("README.md", redis)]
+    #[doc = fixtures::page!("README.md", redis)]
     mod fencelock {}
     #[doc = include_str!("../lock-core/README.md")]
     mod lock_core {}
     #[cfg(feature = "files")]
-    #[doc = fixtures::readme!("lock-files/README.md", files)]
+    #[doc = fixtures::page!("lock-files/README.md", files)]
     mod lock_files {}
     #[doc = include_str!("../lock-kubernetes/README.md")]
     mod lock_kubernetes {}
@@ -302,21 +302,18 @@ mod readme {
     mod locked {}
     #[doc = include_str!("../lock-memory/README.md")]
     mod lock_memory {}
-    #[doc = fixtures::readme!("lock-redis/README.md", redis)]
+    #[doc = fixtures::page!("lock-redis/README.md", redis)]
     mod lock_redis {}
-    #[doc = include_str!("../lock-redis-core/src/guide.md")]
+    #[doc = fixtures::page!("lock-redis-core/src/guide.md", redis)]
     mod redis_guide {}
     #[cfg(feature = "etcd")]
     #[doc = include_str!("../lock-etcd/README.md")]
     mod lock_etcd {}
-    #[cfg(feature = "mongodb")]
-    #[doc = include_str!("../lock-mongodb/README.md")]
-    mod lock_mongodb {}
     #[cfg(feature = "mysql")]
-    #[doc = fixtures::readme!("lock-mysql/README.md", mysql)]
+    #[doc = fixtures::page!("lock-mysql/README.md", mysql)]
     mod lock_mysql {}
     #[cfg(feature = "fred")]
-    #[doc = fixtures::readme!("lock-fred/README.md", redis)]
+    #[doc = fixtures::page!("lock-fred/README.md", redis)]
     mod lock_fred {}
     #[cfg(feature = "postgres")]
     #[doc = include_str!("../lock-postgres/README.md")]

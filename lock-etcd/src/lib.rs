@@ -40,7 +40,8 @@ mod client;
 mod condition;
 mod diagnosis;
 mod entry;
-#[doc = include_str!("guide.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide.md", etcd))]
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}
 mod layout;
 mod line;

@@ -42,5 +42,6 @@ pub use backend::FileBackend;
 pub use builder::FileBackendBuilder;
 pub use lock_core;
 
-#[doc = include_str!("guide.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide.md", files))]
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}

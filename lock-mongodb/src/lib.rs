@@ -25,5 +25,10 @@ mod url;
 pub use backend::{MongodbBackend, MongodbBackendBuilder};
 pub use lock_core;
 
-#[doc = include_str!("guide.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide.md", mongodb))]
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}
+
+#[cfg(doctest)]
+#[doc = fixtures::page!("README.md", mongodb)]
+mod readme {}

@@ -36,5 +36,6 @@ mod wire;
 pub use backend::{MysqlBackend, MysqlBackendBuilder};
 pub use lock_core;
 
-#[doc = include_str!("guide.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide.md", mysql))]
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}

@@ -50,7 +50,8 @@ mod database;
 mod diagnosis;
 mod driver;
 mod error;
-#[doc = include_str!("guide.md")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide.md", postgres))]
+#[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}
 mod listener;
 mod locks;
