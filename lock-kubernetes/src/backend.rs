@@ -18,9 +18,14 @@ use crate::store::Leases;
 /// A lock backend that stores locks in the Kubernetes Lease objects of one namespace. See the
 /// [guide](crate::guide).
 ///
-/// ```no_run
+/// ```
 /// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
-/// # async fn doc(client: kube::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// # #[fixtures::example(kubernetes)]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
+/// # let mut config = kube::Config::try_from(file)?;
+/// # config.proxy_url = None;
+/// # let client = kube::Client::try_from(config)?;
 /// let backend = KubernetesBackend::new("shop", client, |client, request| async move {
 ///     client.send(request.map(Into::into)).await
 /// })?;
@@ -109,14 +114,19 @@ impl KubernetesBackend {
     /// object four times. If the lock was lost, its `run` method then only logs a warning, and does
     /// not return the error `Lost`.
     ///
-    /// ```no_run
+    /// ```
     /// use fencelock::KubernetesBackend;
     ///
-    /// # fn doc(client: kube::Client) -> Result<(), Box<dyn std::error::Error>> {
+    /// # #[fixtures::example(kubernetes)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
+    /// # let mut config = kube::Config::try_from(file)?;
+    /// # config.proxy_url = None;
+    /// # let client = kube::Client::try_from(config)?;
     /// let leases = KubernetesBackend::new("shop", client, |client, request| async move {
     ///     client.send(request.map(Into::into)).await
     /// })?;
-    /// # Ok(()) }
+    /// # fixtures::examples::take_a_lock_on(leases).await }
     /// ```
     ///
     /// # Errors

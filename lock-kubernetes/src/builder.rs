@@ -34,9 +34,10 @@ impl KubernetesBackend {
     /// Returns a builder for a URL:
     /// `kubernetes://[namespace][?context=..&kubeconfig=..&margin=..]`.
     ///
-    /// ```no_run
+    /// ```
     /// # use lock_kubernetes::{KubernetesBackend, lock_core::Locks};
-    /// # async fn doc() -> Result<(), Box<dyn std::error::Error>> {
+    /// # #[fixtures::example(kubernetes)]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// let backend = KubernetesBackend::builder("kubernetes://shop").connect().await?;
     /// let locks = Locks::new(backend);
     /// let guard = locks.lock("report").acquire().await?;
