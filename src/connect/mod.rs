@@ -75,8 +75,7 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 /// # #[cfg(feature = "redis")]
 /// # #[fixtures::example(redis)]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let url = "redis://locks@127.0.0.1";
-/// let locks = Connector::new(url)
+/// let locks = Connector::new("redis://locks@127.0.0.1")
 ///     .with_credentials(|| async {
 ///         let password = std::fs::read_to_string("/run/secrets/locks")?;
 ///         Ok::<_, std::io::Error>((String::new(), password.trim_end().to_owned()))
@@ -219,8 +218,7 @@ impl Connector {
     /// # #[cfg(feature = "files")]
     /// # #[fixtures::example(files)]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let url = "file:///var/lib/shop/locks";
-    /// let connector = Connector::new(url).for_several_processes();
+    /// let connector = Connector::new("file:///var/lib/shop/locks").for_several_processes();
     /// let store = connector.connect().await?;
     /// let locks = store.locks();
     /// # fixtures::examples::take_a_lock(locks).await }
