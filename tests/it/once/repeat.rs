@@ -213,6 +213,8 @@ struct Log {
     successes: BTreeMap<String, u32>,
     running: u32,
     overlaps: u32,
+    /// The runs that were not cancelled.
+    finished: u32,
     failures: u32,
     crossings: u32,
     /// The times in which the job could not start: runs, outages, and the ttl after them.
@@ -239,7 +241,8 @@ async fn replica(client: MemoryBackend, log: Arc<Mutex<Log>>, start: Moment, see
             log.overlaps += log.running;
             log.running += 1;
         }
-        let is_long = random.u32(..5) == 0;
+        // Faults cancel most long runs, so with some seeds none would cross a boundary by chance.
+        let is_long = random.u32(..5) == 0 || log.lock().unwrap().crossings == 0;
         sleep(
             SECOND
                 * if is_long {
@@ -251,8 +254,12 @@ async fn replica(client: MemoryBackend, log: Arc<Mutex<Log>>, start: Moment, see
         .await;
         let mut log = log.lock().unwrap();
         log.crossings += u32::from(guard.period().remaining().is_zero());
+        log.finished += 1;
         // A success during an outage cannot be recorded, and may run again.
-        if random.u32(..4) == 0 || guard.remaining() < 19 * SECOND || is_near_outage(start) {
+        if log.finished.is_multiple_of(4)
+            || guard.remaining() < 19 * SECOND
+            || is_near_outage(start)
+        {
             log.failures += 1;
             return Err("on purpose");
         }
