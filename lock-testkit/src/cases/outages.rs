@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{LockError, Moment, Released};
+use lock_core::{LockError, Moment, Ownership, Released};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -116,8 +116,10 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
         attempts += failed.iter().filter(may_be).count();
         let oracle = fixture.client().await;
         for failed in failed {
-            release(&oracle, &failed.key, &failed.owner).await;
-            released.push(failed.key);
+            // An attempt that has no entry yet may still arrive, without having been repeated.
+            if release(&oracle, &failed.key, &failed.owner).await == Ownership::Held {
+                released.push(failed.key);
+            }
         }
         // When it is connected again, a client would send the remaining requests.
         connected(&fixture, &client).await;

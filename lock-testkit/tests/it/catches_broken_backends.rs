@@ -157,6 +157,13 @@ fn flaws_are_caught_in_real_time_too() {
     assert!(missed.is_empty(), "not caught: {missed:#?}");
 }
 
+/// A busy server may still work on a request while it responds to later ones of other clients.
+#[test]
+fn an_attempt_that_arrives_late_is_not_taken_for_a_repeated_one() {
+    let case = "outages::a_request_is_not_repeated_after_its_connection_was_cut";
+    assert_eq!(rejection::<true>(case, ArrivesLate), None);
+}
+
 /// A broken store with the highest latency that the cases allow.
 struct Distant(BrokenStore);
 

@@ -42,6 +42,16 @@ impl LockBackend for Broken {
             yield_now().await;
             self.store.stuck.store(false, Ordering::SeqCst);
         }
+        if self.flaw == Flaw::ArrivesLate && self.is_cut_off(cuts).await {
+            let (honest, owner) = (self.honest.clone(), request.owner.clone());
+            let ttl = request.ttl;
+            Handle::current().spawn(async move {
+                sleep(Duration::from_millis(10)).await;
+                let late = AcquireRequest::new(&key, &owner, ttl);
+                honest.try_acquire(late).await
+            });
+            return Err(BackendError::unknown("connection reset"));
+        }
         let mut request = request;
         request.key = &key;
         let answer = self.acquire(request).await;

@@ -4,6 +4,8 @@
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(crate) enum Flaw {
     Nothing,
+    /// The contract allows this: an attempt reaches the store after its connection was cut.
+    ArrivesLate,
     // exclusion
     GrantsWhatIsHeld,
     ProlongsWhenBusy,
