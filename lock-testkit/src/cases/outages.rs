@@ -116,8 +116,9 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
         attempts += failed.iter().filter(may_be).count();
         let oracle = fixture.client().await;
         for failed in failed {
-            // An attempt that has no entry yet may still arrive, without having been repeated.
-            if release(&oracle, &failed.key, &failed.owner).await == Ownership::Held {
+            let found = release(&oracle, &failed.key, &failed.owner).await;
+            // An attempt with an unknown outcome and no entry may still arrive for the first time.
+            if found == Ownership::Held || !failed.error.may_have_been_applied() {
                 released.push(failed.key);
             }
         }

@@ -42,7 +42,14 @@ impl LockBackend for Broken {
             yield_now().await;
             self.store.stuck.store(false, Ordering::SeqCst);
         }
-        if self.flaw == Flaw::ArrivesLate && self.is_cut_off(cuts).await {
+        let late_error = match self.flaw {
+            Flaw::ArrivesLate => Some(BackendError::unknown("connection reset")),
+            Flaw::SendsWhatItReportedAsNotApplied => Some(BackendError::transient("not connected")),
+            _ => None,
+        };
+        if let Some(error) = late_error
+            && self.is_cut_off(cuts).await
+        {
             let (honest, owner) = (self.honest.clone(), request.owner.clone());
             let ttl = request.ttl;
             Handle::current().spawn(async move {
@@ -50,7 +57,7 @@ impl LockBackend for Broken {
                 let late = AcquireRequest::new(&key, &owner, ttl);
                 honest.try_acquire(late).await
             });
-            return Err(BackendError::unknown("connection reset"));
+            return Err(error);
         }
         let mut request = request;
         request.key = &key;

@@ -142,6 +142,7 @@ pub(crate) enum Flaw {
     ReportsStallsAsBusy,
     ReportsCutsAsBusy,
     SendsAgainWhenCut,
+    SendsWhatItReportedAsNotApplied,
     ForgetsOnRestart,
     ForgetsAndRenews,
     ForgetsTokensOnRestart,

@@ -362,6 +362,10 @@ pub(super) const SERVICE: &[Row] = &[
         SendsAgainWhenCut,
         &["outages::a_request_is_not_repeated_after_its_connection_was_cut"],
     ),
+    (
+        SendsWhatItReportedAsNotApplied,
+        &["outages::a_request_is_not_repeated_after_its_connection_was_cut"],
+    ),
     (ForgetsOnRestart, &["outages::a_lock_outlives_a_restart"]),
     (
         ForgetsAndRenews,
