@@ -100,11 +100,12 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 
 /// A client without [`Capabilities::resends`](field@lock_core::Capabilities::resends) does not
 /// resend a request after its connection was cut: an attempt that was released since does not come
-/// back.
+/// back. Neither does the client send an attempt after reporting it as not applied.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let (mut cuts, mut attempts) = (Cuts::of(&fixture, &client), 0);
     let mut released = Vec::new();
+    let mut not_applied = Vec::new();
     while let Some(pause) = cuts.next(&[attempts]) {
         connected(&fixture, &client).await;
         let at = Arc::clone(&client);
@@ -117,8 +118,10 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
         let oracle = fixture.client().await;
         for failed in failed {
             let found = release(&oracle, &failed.key, &failed.owner).await;
-            // An attempt with an unknown outcome and no entry may still arrive for the first time.
-            if found == Ownership::Held || !failed.error.may_have_been_applied() {
+            if !failed.error.may_have_been_applied() {
+                not_applied.push(failed);
+            } else if found == Ownership::Held {
+                // Without an entry, the attempt may still arrive for the first time.
                 released.push(failed.key);
             }
         }
@@ -133,6 +136,13 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
         assert!(
             is_free,
             "an attempt was retried without `Capabilities::resends`"
+        );
+    }
+    for FailedCall { key, error, .. } in &not_applied {
+        let is_free = is_free(&oracle, key).await;
+        assert!(
+            is_free,
+            "an attempt was applied, and its error says that it was not: {error}"
         );
     }
 }

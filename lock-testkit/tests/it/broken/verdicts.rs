@@ -174,7 +174,7 @@ outages::tokens_rise_across_a_restart | ForgetsTokensOnRestart | Some(FencingTok
 outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostGrantsAsNotApplied | a request was applied, and its error says that it was not: connection reset
 outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostReleasesAsNotApplied | is held and was granted again
 outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsAgainWhenCut | an attempt was retried without `Capabilities::resends`
-outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsWhatItReportedAsNotApplied | an attempt was retried without `Capabilities::resends`
+outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsWhatItReportedAsNotApplied | an attempt was applied, and its error says that it was not: not connected
 ownership::a_guard_may_go_to_other_tasks_and_threads | OwnedByTheTask | left: Some(TakenOver) & right: Some(Released)
 ownership::a_late_release_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Held & right: Taken
 ownership::a_late_release_leaves_the_next_holder_alone | RemembersEndedEntries | left: Taken & right: Absent
