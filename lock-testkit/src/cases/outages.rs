@@ -103,18 +103,17 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 /// back. Neither does the client send an attempt after reporting it as not applied.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
-    let (mut cuts, mut attempts) = (Cuts::of(&fixture, &client), 0);
+    let mut cuts = Cuts::of(&fixture, &client);
+    // Only an attempt that reached the store can show a resend, so the cuts count only these.
     let mut released = Vec::new();
     let mut not_applied = Vec::new();
-    while let Some(pause) = cuts.next(&[attempts]) {
+    while let Some(pause) = cuts.next(&[released.len()]) {
         connected(&fixture, &client).await;
         let at = Arc::clone(&client);
         let life = move |key| acquire_and_release(Arc::clone(&at), key);
         let mut failed = cut_off(&fixture, pause, cut_connections(&fixture), life).await;
         failed.retain(|failed| failed.op == Op::Acquire);
         cuts.hit(failed.len());
-        let may_be = |failed: &&FailedCall| failed.error.may_have_been_applied();
-        attempts += failed.iter().filter(may_be).count();
         let oracle = fixture.client().await;
         for failed in failed {
             let found = release(&oracle, &failed.key, &failed.owner).await;

@@ -126,6 +126,10 @@ fn flaws_are_caught_in_real_time_too() {
             "outages::a_request_is_not_repeated_after_its_connection_was_cut",
         ),
         (
+            SendsAgainAfterLostAttempts,
+            "outages::a_request_is_not_repeated_after_its_connection_was_cut",
+        ),
+        (
             ReportsCutsAsBusy,
             "faults::an_attempt_that_was_cut_off_is_never_busy",
         ),

@@ -18,6 +18,9 @@ use super::{Broken, Flaw};
 /// An entry that lasts for this many ttls never ends during a case, even with a ttl of 10 ms.
 pub(super) const ENDLESS: u32 = 10_000;
 
+/// So many cuts interrupt more attempts than a case needs, if it also counts the lost ones.
+const CUTS_THAT_LOSE_ATTEMPTS: usize = 8;
+
 #[async_trait]
 impl LockBackend for Broken {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
@@ -59,11 +62,18 @@ impl LockBackend for Broken {
             });
             return Err(error);
         }
+        let loses_attempts =
+            self.flaw == Flaw::SendsAgainAfterLostAttempts && cuts < CUTS_THAT_LOSE_ATTEMPTS;
+        if loses_attempts && self.is_cut_off(cuts).await {
+            return Err(BackendError::unknown("connection reset"));
+        }
         let mut request = request;
         request.key = &key;
         let answer = self.acquire(request).await;
         match self.flaw {
-            Flaw::SendsAgainWhenCut if self.is_cut_off(cuts).await => {
+            Flaw::SendsAgainWhenCut | Flaw::SendsAgainAfterLostAttempts
+                if !loses_attempts && self.is_cut_off(cuts).await =>
+            {
                 let (honest, owner) = (self.honest.clone(), request.owner.clone());
                 let (key, ttl) = (key.clone(), request.ttl);
                 Handle::current().spawn(async move {

@@ -142,6 +142,8 @@ pub(crate) enum Flaw {
     ReportsStallsAsBusy,
     ReportsCutsAsBusy,
     SendsAgainWhenCut,
+    /// The first cuts lose each attempt on its way to the store, and so cannot show a resend.
+    SendsAgainAfterLostAttempts,
     SendsWhatItReportedAsNotApplied,
     ForgetsOnRestart,
     ForgetsAndRenews,
