@@ -110,7 +110,10 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
     // Only an attempt that reached the store can show a resend, so the cuts count only these.
     let mut released = Vec::new();
     let mut not_applied = Vec::new();
+    // After the usual pause of a few milliseconds, no attempt has reached a slow store yet.
+    let slowdown = if fixture.constants().slow { 40 } else { 1 };
     while let Some(pause) = cuts.next(&[released.len()]) {
+        let pause = pause * slowdown;
         connected(&fixture, &client).await;
         let at = Arc::clone(&client);
         let life = move |key| acquire_and_release(Arc::clone(&at), key);

@@ -168,6 +168,39 @@ fn an_attempt_that_arrives_late_is_not_taken_for_a_repeated_one() {
     assert_eq!(rejection::<true>(case, ArrivesLate), None);
 }
 
+/// A broken store that declares itself slow.
+struct Slow(BrokenStore);
+
+impl Fixture for Slow {
+    type Backend = Broken;
+    const PAUSED: bool = true;
+    const SLOW: bool = true;
+
+    async fn start() -> Self {
+        Self(BrokenStore::start().await)
+    }
+
+    async fn client(&self) -> Self::Backend {
+        self.0.client().await
+    }
+
+    async fn cut_connections(&self) -> bool {
+        self.0.cut_connections().await
+    }
+}
+
+/// The cuts come late enough for attempts to reach a slow store.
+#[test]
+fn a_repeated_attempt_is_caught_on_a_slow_store_too() {
+    let name = "a_request_is_not_repeated_after_its_connection_was_cut";
+    let case = CASES.iter().find(|case| case.test == name).unwrap();
+    case.run::<Slow>();
+    FLAW.set(SendsAgainToASlowStore);
+    let panic = catch_unwind(|| case.run::<Slow>()).unwrap_err();
+    let panic = panic.downcast::<&str>().unwrap();
+    assert!(panic.contains("an attempt was retried"), "{panic}");
+}
+
 /// A broken store with the highest latency that the cases allow.
 struct Distant(BrokenStore);
 

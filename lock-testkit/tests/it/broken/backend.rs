@@ -21,6 +21,9 @@ pub(super) const ENDLESS: u32 = 10_000;
 /// So many cuts interrupt more attempts than a case needs, if it also counts the lost ones.
 const CUTS_THAT_LOSE_ATTEMPTS: usize = 8;
 
+/// How long an attempt takes to reach a slow store, and how long its response takes.
+const SLOW_DELIVERY: Duration = Duration::from_millis(30);
+
 #[async_trait]
 impl LockBackend for Broken {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
@@ -67,11 +70,23 @@ impl LockBackend for Broken {
         if loses_attempts && self.is_cut_off(cuts).await {
             return Err(BackendError::unknown("connection reset"));
         }
+        let is_slow = self.flaw == Flaw::SendsAgainToASlowStore;
+        if is_slow {
+            sleep(SLOW_DELIVERY).await;
+            if self.is_cut_off(cuts).await {
+                return Err(BackendError::unknown("connection reset"));
+            }
+        }
         let mut request = request;
         request.key = &key;
         let answer = self.acquire(request).await;
+        if is_slow {
+            sleep(SLOW_DELIVERY).await;
+        }
         match self.flaw {
-            Flaw::SendsAgainWhenCut | Flaw::SendsAgainAfterLostAttempts
+            Flaw::SendsAgainWhenCut
+            | Flaw::SendsAgainAfterLostAttempts
+            | Flaw::SendsAgainToASlowStore
                 if !loses_attempts && self.is_cut_off(cuts).await =>
             {
                 let (honest, owner) = (self.honest.clone(), request.owner.clone());

@@ -144,6 +144,8 @@ pub(crate) enum Flaw {
     SendsAgainWhenCut,
     /// The first cuts lose each attempt on its way to the store, and so cannot show a resend.
     SendsAgainAfterLostAttempts,
+    /// An attempt takes long to reach the store, and an earlier cut loses it.
+    SendsAgainToASlowStore,
     SendsWhatItReportedAsNotApplied,
     ForgetsOnRestart,
     ForgetsAndRenews,
