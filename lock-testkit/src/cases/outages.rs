@@ -102,8 +102,9 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 /// resend a request after its connection was cut: an attempt that was released since does not come
 /// back. Neither does the client send an attempt after reporting it as not applied.
 ///
-/// Only an attempt that reached the store before the cut can show a resend. If few do, the case
-/// keeps cutting for ten seconds, and it may pass without having seen one.
+/// Only an attempt that the store applied can show a resend. In real time, the case keeps cutting
+/// for about ten seconds if it finds few such attempts. If it finds none, it passes without having
+/// checked for resends. On a [slow](Fixture::SLOW) store, it waits longer before each cut.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let mut cuts = Cuts::of(&fixture, &client);
