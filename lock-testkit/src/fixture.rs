@@ -84,7 +84,8 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     ///
     /// The cases that send thousands of requests then send a sixth of them, unless `FENCELOCK_LONG`
     /// is set. They run without any other case, and so do the cases that pause or restart the
-    /// store. The cases also renew their locks less often.
+    /// store. The cases also renew their locks less often. In real time, the case for resent
+    /// attempts waits longer before it cuts connections.
     const SLOW: bool = false;
 
     /// Whether the cases that send thousands of requests are skipped, for a quick run on a

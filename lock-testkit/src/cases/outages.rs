@@ -10,8 +10,8 @@ use super::cut_off::{Cuts, FailedCall, acquire_and_release, connected, cut_off};
 use super::waiting::{subscribe, take_and_release, woken};
 use super::{
     BOUND, HOLD, LEASE, MILLISECOND, SECOND, SHORT, assert_lasts, cut_connections, eventually,
-    hold, is_free, key, locks, owner, refused, release, remaining, renewed, resolution, restart,
-    stall, take, unrenewed,
+    hold, is_free, is_paused, key, locks, owner, refused, release, remaining, renewed, resolution,
+    restart, stall, take, unrenewed,
 };
 use crate::faulty::Op;
 use crate::fixture::Fixture;
@@ -103,16 +103,18 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 /// back. Neither does the client send an attempt after reporting it as not applied.
 ///
 /// Only an attempt that the store applied can show a resend. In real time, the case keeps cutting
-/// for about ten seconds if it finds few such attempts. If it finds none, it passes without having
-/// checked for resends. On a [slow](Fixture::SLOW) store, it waits longer before each cut.
+/// for about ten seconds if it finds few such attempts. If it finds none, it cannot detect a
+/// resend.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let mut cuts = Cuts::of(&fixture, &client);
     // Only an attempt that reached the store can show a resend, so the cuts count only these.
     let mut released = Vec::new();
     let mut not_applied = Vec::new();
-    // After the usual pause of a few milliseconds, no attempt has reached a slow store yet.
-    let slowdown = if fixture.constants().slow { 40 } else { 1 };
+    // After the usual pause of a few milliseconds, few attempts have reached a slow store. In
+    // virtual time, the tasks make a limited number of calls, and would end before a later cut.
+    let needs_longer = fixture.constants().slow && !is_paused(&fixture);
+    let slowdown = if needs_longer { 40 } else { 1 };
     while let Some(pause) = cuts.next(&[released.len()]) {
         let pause = pause * slowdown;
         connected(&fixture, &client).await;

@@ -169,11 +169,11 @@ fn an_attempt_that_arrives_late_is_not_taken_for_a_repeated_one() {
 }
 
 /// A broken store that declares itself slow.
-struct Slow(BrokenStore);
+struct Slow<const PAUSED: bool>(BrokenStore<PAUSED>);
 
-impl Fixture for Slow {
+impl<const PAUSED: bool> Fixture for Slow<PAUSED> {
     type Backend = Broken;
-    const PAUSED: bool = true;
+    const PAUSED: bool = PAUSED;
     const SLOW: bool = true;
 
     async fn start() -> Self {
@@ -189,16 +189,25 @@ impl Fixture for Slow {
     }
 }
 
-/// The cuts come late enough for attempts to reach a slow store.
-#[test]
-fn a_repeated_attempt_is_caught_on_a_slow_store_too() {
+fn assert_resend_is_caught<F: Fixture>(flaw: Flaw) {
     let name = "a_request_is_not_repeated_after_its_connection_was_cut";
     let case = CASES.iter().find(|case| case.test == name).unwrap();
-    case.run::<Slow>();
-    FLAW.set(SendsAgainToASlowStore);
-    let panic = catch_unwind(|| case.run::<Slow>()).unwrap_err();
+    FLAW.set(flaw);
+    let panic = catch_unwind(|| case.run::<F>()).unwrap_err();
     let panic = panic.downcast::<&str>().unwrap();
     assert!(panic.contains("an attempt was retried"), "{panic}");
+}
+
+/// The cuts come late enough for attempts to reach a slow store.
+#[test]
+fn a_resend_to_a_slow_store_is_caught_in_real_time() {
+    assert_resend_is_caught::<Slow<false>>(SendsAgainToASlowStore);
+}
+
+/// The cuts come before the tasks have made their limited number of calls.
+#[test]
+fn a_resend_to_a_slow_store_is_caught_in_virtual_time() {
+    assert_resend_is_caught::<Slow<true>>(SendsAgainWhenCut);
 }
 
 /// A broken store with the highest latency that the cases allow.

@@ -144,7 +144,7 @@ pub(crate) enum Flaw {
     SendsAgainWhenCut,
     /// The first cuts lose each attempt on its way to the store, and so cannot show a resend.
     SendsAgainAfterLostAttempts,
-    /// An attempt takes long to reach the store, and an earlier cut loses it.
+    /// Like `SendsAgainWhenCut`, but attempts reach the store slowly, so an early cut loses them.
     SendsAgainToASlowStore,
     SendsWhatItReportedAsNotApplied,
     ForgetsOnRestart,
