@@ -137,7 +137,6 @@ pub use quorum::Quorum;
 pub use types::error::{LockError, LossReason};
 pub use types::holder::Holder;
 pub use types::label::process_label;
-pub use types::released::Released;
 
 // These names have their documentation in a module, so that this page stays short.
 #[doc(hidden)]

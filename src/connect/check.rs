@@ -8,7 +8,7 @@ use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::{boxed, within};
 use lock_core::{
     AcquireRequest, BackendError, BackendErrorKind, ForceRelease, LockBackend, LockError, LockKey,
-    Locks, LossReason, Moment, Owner, Released, RenewalPolicy,
+    Locks, LossReason, Moment, Owner, RenewalPolicy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -124,25 +124,19 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
     // Finishes the requests to the slow members of a quorum. Any entry left expires.
     let _ = locks.shutdown().await;
     let (text, advice) = match tried {
-        Ok((Released::Released, slowest)) if slowest > USUAL_OP_TIMEOUT => {
+        Ok(slowest) if slowest > USUAL_OP_TIMEOUT => {
             let text = format!("took and released {key}, but a step took {slowest:.1?}");
             return Finding::new(topic, Verdict::Warning, text, IS_SLOW);
         }
-        Ok((Released::Released, _)) => {
-            return Finding::passed(topic, format!("took and released {key}"));
-        }
-        Ok(_) => (
-            format!("lock {key} was lost before its release"),
-            LOSES_LOCKS,
-        ),
+        Ok(_) => return Finding::passed(topic, format!("took and released {key}")),
         Err(error) => (error.to_string(), advice(topic, &error)),
     };
     Finding::new(topic, Verdict::Failed, text, advice)
 }
 
-/// Also returns the time of the slowest step. `can_renew`: the store accepts a renewal with any
+/// Returns the time of the slowest step. `can_renew`: the store accepts a renewal with any
 /// ttl, which `renew_for` needs.
-async fn try_lock(locks: &Locks, can_renew: bool) -> Result<(Released, Duration), LockError> {
+async fn try_lock(locks: &Locks, can_renew: bool) -> Result<Duration, LockError> {
     let lock = locks.lock(NAME).with_ttl(TTL).with_label(NAME);
     let lock = lock
         .with_renewal(RenewalPolicy::per_ttl(10))
@@ -162,11 +156,11 @@ async fn try_lock(locks: &Locks, can_renew: bool) -> Result<(Released, Duration)
     if can_renew {
         timed(&mut slowest, guard.renew_for(TTL)).await?;
     }
-    let released = timed(&mut slowest, guard.release()).await?;
+    timed(&mut slowest, guard.release()).await?;
     // A full Redis grants the first attempt of a client, and etcd reuses a lease for the second.
     match lock.try_acquire().await {
         Err(error) if !error.is_busy() => Err(error),
-        _ => Ok((released, slowest)),
+        _ => Ok(slowest),
     }
 }
 

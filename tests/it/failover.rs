@@ -75,10 +75,9 @@ async fn hold(
 
 /// The lock was held until its release. On a busy machine, the answer may take longer than the
 /// operation timeout.
-fn assert_released(released: Result<Released, LockError>, took: Duration) {
-    match released {
-        Ok(released) => assert_eq!(released, Released::Released),
-        Err(error) => assert!(is_unknown(&error) && took >= 2 * SECOND, "{error}"),
+fn assert_released(released: Result<(), LockError>, took: Duration) {
+    if let Err(error) = released {
+        assert!(is_unknown(&error) && took >= 2 * SECOND, "{error}");
     }
 }
 

@@ -48,7 +48,7 @@ async fn redisson_and_fencelock_report_each_others_locks_as_errors() {
             matches!(&refused, Reply::Error(text) if text.starts_with("WRONGTYPE")),
             "{refused:?}"
         );
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
 }
 
@@ -133,6 +133,6 @@ async fn documented_values_of_other_libraries_and_our_locks_exclude_each_other()
             assert_eq!(server.cli_bytes(&compare).integer(), 0, "{library}");
         }
         assert_eq!(server.cli(&["GET", key]), entry, "{library}");
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
 }

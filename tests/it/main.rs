@@ -32,6 +32,7 @@ mod foreign;
 mod listing;
 mod observer;
 mod once;
+mod outcomes;
 #[cfg(feature = "mock")]
 #[path = "../../examples/payment_traits.rs"]
 #[allow(dead_code, unreachable_pub, reason = "an example with its own tests")]

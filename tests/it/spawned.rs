@@ -46,16 +46,29 @@ async fn a_loss_or_a_shutdown_cancels_the_work() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn finished_work_keeps_its_result_although_its_lock_is_lost() {
-    let store = crate::store();
-    let locks = Locks::new(store.clone());
-    let evicted = hold(&locks).await.spawn(async move |_| store.evict("k"));
-    assert!(evicted.await.unwrap());
-    let paused = hold(&locks).await.spawn(async |guard| {
-        fencelock::suspend(60 * SECOND);
-        guard.is_held()
-    });
-    assert!(!paused.await.unwrap());
+async fn work_that_ends_after_its_deadline_succeeds_only_if_the_store_confirms_its_lock() {
+    for (fault, expected) in [
+        ("none", None),
+        ("evicted", Some(LossReason::Absent)),
+        ("down", Some(LossReason::Unconfirmed)),
+    ] {
+        let store = crate::store();
+        let locks = Locks::new(store.clone());
+        let work = hold(&locks).await.spawn(async move |guard| {
+            fencelock::suspend(guard.remaining());
+            assert!(!guard.is_held());
+            match fault {
+                "evicted" => assert!(store.evict("k")),
+                "down" => store.partition(),
+                _ => {}
+            }
+        });
+        let loss = work.await.err().map(|error| match error {
+            LockError::Lost { reason, .. } => reason,
+            other => panic!("{other}"),
+        });
+        assert_eq!(loss, expected, "{fault}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -7,7 +7,9 @@ use std::os::unix::net::UnixStream;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use fencelock::{BackendError, Locks, MemoryBackend, RenewalPolicy};
+use fencelock::{
+    BackendError, LockError, Locks, MemoryBackend, OncePer, Per, Period, PeriodGuard, RenewalPolicy,
+};
 use lock_core::backend::kit::warn;
 use lock_testkit::eventually_blocking;
 use tokio::time::{sleep, timeout};
@@ -99,6 +101,37 @@ async fn a_term_that_ends_on_purpose_prints_nothing() {
     candidate.next_term().await.unwrap();
     locks.shutdown().await;
     sleep(MINUTE).await;
+}
+
+/// Asserts that `lines` begin with the `expected` texts.
+fn assert_begin_with(lines: &[String], expected: &[&str]) {
+    let matches = |(line, start): (&String, &&str)| line.starts_with(start);
+    let is_expected = lines.len() == expected.len() && lines.iter().zip(expected).all(matches);
+    assert!(is_expected, "{lines:#?}");
+}
+
+/// A daily job, early in its day.
+async fn daily(store: &MemoryBackend) -> OncePer {
+    let job = Locks::new(store.clone()).lock("secret").once_per(Per::Day);
+    sleep(Period::now(Per::Day).unwrap().remaining() + MINUTE).await;
+    job.with_name("report")
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spawned_job_prints_a_loss_that_its_release_reveals_and_goes_on() {
+    if let Some(child) = child() {
+        let line = "warning: a job has finished without its lock, so another run may have \
+                    overlapped (job \"report\"";
+        return assert_begin_with(&lines_of(child), &[line, line]);
+    }
+    let store = MemoryBackend::new();
+    let (ran, runs) = std::sync::mpsc::channel();
+    let handle = daily(&store).await.spawn(async move |_| {
+        assert!(store.evict("secret"));
+        ran.send(())
+    });
+    sleep(30 * 60 * MINUTE).await;
+    assert_eq!((runs.try_iter().count(), handle.has_ended()), (2, false));
 }
 
 #[tokio::test]

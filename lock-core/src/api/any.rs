@@ -19,7 +19,6 @@ use crate::policy::{
 };
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
-use crate::types::released::Released;
 
 /// Acquires any one of several locks, for example to give each worker a shard, an id or a signing
 /// key. Created by [`Locks::any`](crate::Locks::any).
@@ -254,7 +253,7 @@ impl AnyLockGuard {
     /// guard.release().await?;
     /// # Ok(()) }
     /// ```
-    pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+    pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         self.guard.release()
     }
 }

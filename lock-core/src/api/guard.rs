@@ -2,10 +2,12 @@
 
 use std::convert::Infallible;
 use std::fmt;
-use std::future::{Future, pending};
+use std::future::{Future, pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+
+use futures_util::future::Either;
 
 use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::loss_handle::LossHandle;
@@ -17,7 +19,6 @@ use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
 use crate::types::key::LockKey;
-use crate::types::released::Released;
 
 /// A held lock.
 ///
@@ -258,8 +259,7 @@ impl LockGuard {
         self.lease.renew_for(ttl).await
     }
 
-    /// Releases the lock and waits for the store's response. The result is [`Released::Released`]
-    /// if the lock was held until now. Takes at most one operation timeout.
+    /// Releases the lock and waits for the store's response. Takes at most one operation timeout.
     ///
     /// If another task of this process waits, it gets the lock directly, within the limits of
     /// [`LocalHandoff`](crate::LocalHandoff), without a request to the store. The call then yields
@@ -269,31 +269,37 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed. The release is
-    ///   retried in the background until the entry has expired.
+    /// - [`LockError::Lost`] if the lock was lost before this call, so another holder may have
+    ///   worked at the same time. That includes a loss that only the store's response reveals, and
+    ///   an earlier [shutdown](crate::Locks::shutdown). A lock that expires during a slow release
+    ///   is not lost, and neither is one that the store still holds after its deadline.
+    /// - [`LockError::Backend`] or [`LockError::Unknown`] if the store failed. That does not undo
+    ///   the work. The release is retried in the background until the entry has expired.
     /// - [`LockError::NoRuntime`] outside a tokio runtime. The lock is then released in the
     ///   background, as by a drop.
-    /// - [`LockError::Lost`] if a shutdown has already released the lock.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the release continues in the background.
     ///
     /// ```
-    /// # use lock_core::{LockError, Released};
+    /// # use lock_core::LockError;
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
     /// # let guard = locks.lock("report").acquire().await?;
-    /// if guard.release().await? != Released::Released {
-    ///     println!("the lock was lost before the work was done");
+    /// match guard.release().await {
+    ///     Err(error) if error.is_lost() => return Err(error),
+    ///     Err(error) => println!("the work is done, but the lock may stay busy: {error}"),
+    ///     Ok(()) => {}
     /// }
     /// # Ok(()) }
     /// ```
-    pub fn release(mut self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+    pub fn release(mut self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         // Applies even if the future is dropped before its first poll.
         self.policy = Some(GuardPolicy::Release);
+        let work_end = self.lease.work_end();
         async move {
-            let released = self.lease.release().await;
+            let released = self.lease.release(work_end).await;
             self.policy.take();
             released
         }
@@ -398,8 +404,7 @@ impl LockGuard {
     /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
     /// # let guard = locks.lock("report").acquire().await?;
     /// let rows = guard.run(write_report()).await?;
-    /// // The work is done even if this fails. A failed release is retried in the background.
-    /// let _ = guard.release().await;
+    /// guard.release().await?;
     /// # Ok(()) }
     /// ```
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
@@ -444,15 +449,13 @@ impl LockGuard {
         after_work(ended, period)
     }
 
-    /// Releases the lock as the policy says. The error is [`LockError::Lost`] if the store reports
-    /// that the lock was lost before. A lock that is left to expire counts as released.
-    pub(crate) async fn release_by_policy(self) -> Result<(), LockError> {
+    /// Releases the lock as the policy says. The work counts as ended at this call, and not at the
+    /// first poll.
+    pub(crate) fn release_by_policy(self) -> impl Future<Output = Result<(), LockError>> {
         if self.policy == Some(GuardPolicy::LeaveToExpire) {
-            return Ok(());
+            return Either::Left(ready(self.check()));
         }
-        let key = self.key().clone();
-        let loss = self.release().await?.loss();
-        loss.map_or(Ok(()), |reason| Err(LockError::Lost { key, reason }))
+        Either::Right(self.release())
     }
 
     /// Turns the lock into a ticket, with which another process can

@@ -222,7 +222,7 @@ impl Locks {
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
     /// let guard = locks.all(["sku:3", "sku:9"]).acquire().await?;
-    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// guard.release().await?;
     /// # Ok(()) }
     /// ```
     #[must_use]

@@ -82,7 +82,7 @@ use crate::types::name::LockName;
 ///
 /// async fn charge(lock: &dyn Lock) -> Result<&'static str, LockError> {
 ///     let guard = lock.try_acquire().await?;
-///     let _ = guard.release().await; // A failed release does not undo the charge.
+///     guard.release().await?;
 ///     Ok("charged")
 /// }
 ///

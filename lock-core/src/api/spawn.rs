@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::api::guard::LockGuard;
+use crate::api::guard::{LockGuard, after_work};
 use crate::api::locks::Locks;
 use crate::engine::shutdown::Call;
 use crate::runtime::timer;
@@ -40,8 +40,7 @@ impl LockGuard {
     /// halfway, such as a payment in a handler that the server drops when its client disconnects.
     ///
     /// The task starts immediately. Only the loss of the lock cancels the body, at its current
-    /// await point. A body that has finished keeps its result, even if the lock was lost at that
-    /// moment.
+    /// await point.
     ///
     /// A [shutdown](Locks::shutdown) counts as a loss, so call [`Locks::drain`] before it.
     ///
@@ -59,7 +58,9 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// - [`LockError::Lost`] if the lock was lost before the body was done.
+    /// - [`LockError::Lost`] if the lock was lost before the body was done. The body may still have
+    ///   finished, because the store can reveal a loss at the release. A release that fails is not
+    ///   an error.
     /// - [`LockError::Closed`] if the runtime shut down before the task finished.
     ///
     /// # Panics
@@ -83,8 +84,7 @@ impl LockGuard {
         let task = runtime.spawn(async move {
             let _counted = counted;
             let output = self.run_until_lost(pin!(body.start(&self))).await?;
-            // A failed release is retried in the background, and does not undo the work.
-            let _ = self.release_by_policy().await;
+            after_work(self.release_by_policy().await, None)?;
             Ok(output)
         });
         async move {

@@ -3,7 +3,7 @@
 use super::catch_panic;
 use super::cause::Keys;
 use super::report::{Report, Severity, has_subscriber};
-use crate::types::error::{LockError, LossReason};
+use crate::types::error::LockError;
 
 /// The run for `period` does not start, because the run for the period `running` still holds the
 /// lock.
@@ -19,15 +19,7 @@ pub(crate) fn overdue(period: &str, running: &str) {
     });
 }
 
-/// The release after a job has found that its lock was lost.
-pub(crate) fn ended_without_lock(reason: LossReason) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", %reason, "a job has ended without its lock");
-    });
-}
-
-/// Reports the failures of a repeated job. No caller receives these errors.
+/// Reports the failures of a job that no caller receives.
 #[derive(Clone, Copy)]
 pub(crate) struct JobLog<'a> {
     /// A name of the job that the log may show.
@@ -49,6 +41,26 @@ impl<'a> JobLog<'a> {
             reason: Some(self.with_naming_advice(reason)),
             body_error: Some(error),
             ..self.report(Severity::MissedWork, "a job has failed", None)
+        };
+        report.send();
+    }
+
+    /// A run has succeeded, but the store does not know that.
+    pub(crate) fn not_recorded(self, period: &str, error: &LockError) {
+        let message = "the success of a job was not recorded, so it may run again";
+        let report = Report {
+            period: Some(period),
+            ..self.report(Severity::MissedWork, message, Some(error))
+        };
+        report.send();
+    }
+
+    /// A run has succeeded, and its release has revealed a loss.
+    pub(crate) fn finished_without_lock(self, period: &str, error: &LockError) {
+        let message = "a job has finished without its lock, so another run may have overlapped";
+        let report = Report {
+            period: Some(period),
+            ..self.report(Severity::MissedWork, message, Some(error))
         };
         report.send();
     }

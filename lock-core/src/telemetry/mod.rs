@@ -51,10 +51,10 @@ use std::time::Duration;
 
 use self::cause::Keys;
 use self::report::{Report, Severity};
+use crate::backend::Ownership;
 use crate::runtime::clock::Moment;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
-use crate::types::released::Released;
 
 /// Runs code of the application (a subscriber, a recorder, a waker) and catches its panic, because
 /// locks are renewed and guards are dropped around it.
@@ -246,11 +246,11 @@ pub(crate) fn misuse(advice: &str) {
 }
 
 /// A release ended, with or without a response.
-pub(crate) fn released(key: &LockKey, result: &Result<Released, LockError>) {
+pub(crate) fn released(key: &LockKey, result: &Result<Ownership, LockError>) {
     let outcome = match result {
-        Ok(Released::Released) => "released",
-        Ok(Released::Expired) => "expired",
-        Ok(Released::TakenOver) => "taken_over",
+        Ok(Ownership::Held) => "released",
+        Ok(Ownership::Absent) => "expired",
+        Ok(Ownership::Taken) => "taken_over",
         Err(error) => outcome_of(error),
     };
     catch_panic(|| {

@@ -8,4 +8,3 @@ pub(crate) mod label;
 pub mod name;
 pub(crate) mod owner;
 pub(crate) mod quoted;
-pub(crate) mod released;

@@ -11,8 +11,8 @@ use lock_core::{
     Attempt, BackendError, Busy, Capabilities, Delays, DistributedLock, Election, Fence,
     FencingRange, FencingToken, Grant, GuardPolicy, Holder, Leader, LeaderWatch, Lock, LockBackend,
     LockError, LockGuard, LockKey, LockOptions, LockSet, LockSetGuard, Locks, LossHandle,
-    LossReason, Moment, Owner, Ownership, Place, Quorum, Released, RenewalPolicy, RetryPolicy,
-    StaleToken, Term, Ticket, Wakeup, Wakeups,
+    LossReason, Moment, Owner, Ownership, Place, Quorum, RenewalPolicy, RetryPolicy, StaleToken,
+    Term, Ticket, Wakeup, Wakeups,
 };
 use lock_testkit::Scripted;
 
@@ -64,7 +64,6 @@ fn every_public_type_is_send_sync_static_and_unpin() {
     is_plain_data::<Leader>();
     is_plain_data::<Place>();
     is_plain_data::<Ownership>();
-    is_plain_data::<Released>();
     is_plain_data::<LossReason>();
     is_plain_data::<Capabilities>();
 

@@ -324,3 +324,12 @@ pub(crate) fn flag() -> (Flag, Arc<AtomicBool>) {
     let seen = Arc::new(AtomicBool::new(false));
     (Flag(Arc::clone(&seen)), seen)
 }
+
+/// The reason of the loss that a release has reported.
+#[track_caller]
+pub(crate) fn loss_of(released: Result<(), lock_core::LockError>) -> lock_core::LossReason {
+    match released {
+        Err(lock_core::LockError::Lost { reason, .. }) => reason,
+        other => panic!("no loss: {other:?}"),
+    }
+}

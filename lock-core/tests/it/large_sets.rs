@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use crate::common::*;
 use lock_core::{
-    BackendError, GuardPolicy, LockError, LockSet, LossReason, Released, RenewalPolicy,
-    RetryPolicy, suspend,
+    BackendError, GuardPolicy, LockError, LockSet, LossReason, RenewalPolicy, RetryPolicy, suspend,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted, cancel_sweep};
 use tokio::task::yield_now;
@@ -38,7 +37,7 @@ async fn ten_thousand_free_locks_are_taken_and_released_in_batches() {
     assert!(took < 2 * SECOND, "{took:?}");
     assert_eq!(backend.entries().len(), 10_000);
     assert_eq!(count(&backend, Op::Acquire), 10_000);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(is_free(&backend));
     assert_eq!(most_at_once(&backend, Op::Acquire), BATCH);
     assert_eq!(most_at_once(&backend, Op::Release), BATCH);

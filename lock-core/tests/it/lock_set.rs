@@ -7,8 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use crate::common::*;
 use fastrand::Rng;
 use lock_core::{
-    GuardPolicy, LockBackend, LockError, LockKey, LockSet, LockSetGuard, LossReason, Released,
-    RenewalPolicy,
+    GuardPolicy, LockBackend, LockError, LockKey, LockSet, LockSetGuard, LossReason, RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted, cancel_sweep, seed};
 use tokio::time::{sleep, timeout};
@@ -27,7 +26,7 @@ async fn all_locks_are_taken_in_one_order_and_only_once() {
     let held: Vec<_> = guard.guards().iter().map(|it| it.key().as_str()).collect();
     assert_eq!((asked, held), (vec!["a", "b", "c"], vec!["a", "b", "c"]));
     assert!(guard.is_held() && guard.remaining() > TTL / 2);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(is_free(&backend));
 }
 
@@ -79,7 +78,7 @@ async fn the_locks_end_together() {
     let lost = guard.check().unwrap_err();
     assert_eq!(lost.key().unwrap().as_str(), "b");
     assert!(guard.run(async {}).await.is_err());
-    assert_eq!(guard.release().await.unwrap(), Released::Expired);
+    assert_eq!(loss_of(guard.release().await), LossReason::Absent);
     assert!(is_free(&backend));
 
     // The body is dropped, and the other lock is released.

@@ -3,7 +3,8 @@
 use std::future::pending;
 
 use crate::common::SECOND;
-use lock_core::{Lock, LockError, LossReason, MockLock, Moment, Released, mock};
+use crate::common::loss_of;
+use lock_core::{Lock, LockError, LossReason, MockLock, Moment, mock};
 use tokio::time::sleep;
 
 /// The loop uses up the task's budget in tokio, which must not keep a guard from being created.
@@ -52,7 +53,7 @@ async fn the_first_loss_counts() {
     let guard = mock::guard_now("k").unwrap();
     mock::lose(&guard.loss(), LossReason::Taken);
     mock::lose(&guard.loss(), LossReason::Absent);
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert_eq!(loss_of(guard.release().await), LossReason::Taken);
 }
 
 #[test]

@@ -56,7 +56,8 @@ async fn a_place_is_kept_until_the_grant() {
     }
     let guard = waiter.await.unwrap().unwrap();
     assert_eq!(places_of(&backend, Op::Subscribe), [Some("7".to_owned())]);
-    guard.release().await.unwrap();
+    // The scripted grant has left no entry in the store.
+    guard.release().await.unwrap_err();
     leaks.assert_none(TTL).await;
     assert!(
         backend.calls_of(Op::Leave).is_empty(),

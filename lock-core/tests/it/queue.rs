@@ -8,7 +8,9 @@ use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
 use crate::common::*;
-use lock_core::{BackendError, LockError, LockGuard, Locks, Released, RenewalPolicy, RetryPolicy};
+use lock_core::{
+    BackendError, LockError, LockGuard, Locks, LossReason, RenewalPolicy, RetryPolicy,
+};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
@@ -32,7 +34,7 @@ async fn waiters_are_served_in_order() {
                 sleep(MS).await;
                 match n % 2 {
                     0 => drop(guard),
-                    _ => assert_eq!(guard.release().await.unwrap(), Released::Released),
+                    _ => guard.release().await.unwrap(),
                 }
             }));
             yield_now().await;
@@ -400,7 +402,7 @@ async fn retries_continue_after_becoming_the_head() {
     });
     sleep(700 * MS).await;
     backend.steal("k", HOUR);
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert_eq!(loss_of(guard.release().await), LossReason::Taken);
     let (answer, took) = waiting.await.unwrap();
     assert!(answer.unwrap_err().is_busy());
     assert!(is_about(took, 1200 * MS), "{took:?}");

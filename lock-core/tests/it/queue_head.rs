@@ -1,7 +1,7 @@
 //! The next head of the wait queue: when it starts, and what it inherits.
 
 use crate::common::*;
-use lock_core::{Busy, Capabilities, Holder, LocalHandoff, Place, Released};
+use lock_core::{Busy, Capabilities, Holder, LocalHandoff, Place};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::task::yield_now;
 use tokio::time::sleep;
@@ -31,7 +31,7 @@ async fn the_next_waiter_starts_after_the_release_is_answered() {
         drop(soon("the next waiter", waiting).await.unwrap().unwrap());
         assert_eq!(count(&backend, Op::Subscribe), 0);
         if let Some(releasing) = releasing {
-            assert_eq!(releasing.await.unwrap().unwrap(), Released::Released);
+            releasing.await.unwrap().unwrap();
         }
     }
 }
@@ -163,7 +163,7 @@ async fn the_subscription_is_kept_for_the_head_after_a_holder() {
         backend.wake("k");
         let guard = soon("the next waiter", waiter).await.unwrap().unwrap();
         backend.steal("k", HOUR);
-        guard.release().await.unwrap();
+        assert!(guard.release().await.unwrap_err().is_lost());
         assert_eq!(count(&backend, Op::Subscribe), 1);
     }
     sleep(MS).await;
@@ -190,7 +190,8 @@ async fn the_place_in_the_store_queue_is_kept_for_the_next_head() {
     assert_eq!(place.unwrap().as_str(), "7");
     call.reply_granted(1..=1);
     let guard = soon("the second", second).await.unwrap().unwrap();
-    guard.release().await.unwrap();
+    // The scripted grant has left no entry in the store.
+    guard.release().await.unwrap_err();
     leaks.assert_none(TTL).await;
     assert!(
         backend.calls_of(Op::Leave).is_empty(),

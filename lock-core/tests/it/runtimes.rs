@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::thread;
 
 use crate::common::*;
-use lock_core::{LockError, LockGuard, Locks, LossReason, Moment, Released, RenewalPolicy};
+use lock_core::{LockError, LockGuard, Locks, LossReason, Moment, RenewalPolicy};
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::time::{sleep, timeout};
 
@@ -66,8 +66,15 @@ fn a_guard_that_outlives_its_runtime_is_invalid_at_its_deadline() {
             // Its methods work on the runtime that calls them.
             let extended = guard.extend(SECOND).await;
             assert!(matches!(extended, Err(LockError::Lost { .. })));
-            let released = guard.release().await.unwrap();
-            assert!(matches!(released, Released::Released | Released::Expired));
+            let released = guard.release().await;
+            assert!(matches!(
+                released,
+                Ok(())
+                    | Err(LockError::Lost {
+                        reason: LossReason::Absent,
+                        ..
+                    })
+            ));
             drop(lock.acquire().await.unwrap());
         });
     }
@@ -79,8 +86,7 @@ fn a_guard_is_released_and_extended_on_another_runtime_than_its_own() {
     let backend = Scripted::honest();
     let guard = first.block_on(lock(&backend).acquire()).unwrap();
     second.block_on(guard.extend(SECOND)).unwrap();
-    let released = second.block_on(guard.release()).unwrap();
-    assert_eq!(released, Released::Released);
+    second.block_on(guard.release()).unwrap();
     assert!(is_free(&backend));
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures_util::future::join_all;
-use lock_core::{ForceRelease as _, LockBackend as _, LockKey, Released};
+use lock_core::{ForceRelease as _, LockBackend as _, LockKey};
 use lock_kubernetes::KubernetesBackend;
 use lock_testkit::wrong_clocks;
 use serde_json::json;
@@ -35,7 +35,7 @@ async fn the_client_of_an_application_holds_and_watches() {
         .unwrap();
     let other = namespace.locks().lock("k").try_acquire().await;
     assert!(other.unwrap_err().is_busy());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }
 
 #[tokio::test]
@@ -63,7 +63,7 @@ async fn a_write_that_the_client_repeats_is_one_grant() {
             transitions
         );
         guard.extend(MINUTE).await.unwrap();
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
     assert_eq!(refused.load(Ordering::Relaxed), 6);
 }
@@ -162,5 +162,5 @@ async fn a_manifest_that_is_applied_again_neither_ends_nor_prolongs_a_lock() {
     namespace.server.admin("PUT", &path, &lease.to_string());
     assert!((50 * MINUTE..60 * MINUTE).contains(&remaining().await));
     assert!(lock().try_acquire().await.unwrap_err().is_busy());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }

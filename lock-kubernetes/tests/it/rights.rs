@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::{ForceRelease as _, LockBackend as _, LockError, LockKey, Locks, Released};
+use lock_core::{ForceRelease as _, LockBackend as _, LockError, LockKey, Locks};
 use lock_kubernetes::KubernetesBackend;
 use serde_json::json;
 
@@ -48,7 +48,7 @@ async fn the_role_of_the_guide_is_enough() {
     let guard = lock.try_acquire().await.unwrap();
     guard.extend(MINUTE).await.unwrap();
     assert_eq!(namespace.backend("app").list("", 9).await.unwrap().len(), 1);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }
 
 #[tokio::test]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use lock_core::{
     BackendCall, BackendError, Capabilities, GuardPolicy, LocalHandoff, LockError, LockOptions,
-    LossReason, MockLockBackend, Observed, Released, RenewalPolicy, blocking,
+    LossReason, MockLockBackend, Observed, RenewalPolicy, blocking,
 };
 use lock_memory::MemoryBackend;
 use lock_memory::lock_core;
@@ -73,7 +73,7 @@ fn a_thread_acquires_extends_and_releases_a_lock() {
     assert!((80 * SECOND..90 * SECOND).contains(&guard.remaining()));
     assert!(guard.renew_for(Duration::ZERO).is_err());
 
-    assert_eq!(guard.release().unwrap(), Released::Released);
+    guard.release().unwrap();
     assert!(backend.is_empty());
     assert!(matches!(
         locks.lock("").acquire(),
@@ -345,7 +345,7 @@ fn hand_a_lock_off(pause: Duration) -> Scripted {
                 enter(guard.fencing_token().unwrap());
                 match n % 4 {
                     0 => drop(guard),
-                    _ => assert_eq!(guard.release().unwrap(), Released::Released),
+                    _ => guard.release().unwrap(),
                 }
             }));
         } else {
@@ -493,7 +493,7 @@ fn a_lock_can_have_several_holders() {
     assert_eq!(writer.status().unwrap().unwrap().others, 1);
     assert!(writer.try_acquire().unwrap_err().is_busy());
     for reader in readers {
-        assert_eq!(reader.release().unwrap(), Released::Released);
+        reader.release().unwrap();
     }
     let writing = writer.acquire().unwrap();
     assert!(reader.try_acquire().unwrap_err().is_busy());

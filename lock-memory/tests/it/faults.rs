@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, ForceRelease, LockBackend, LockError,
-    LockKey, Locks, LossReason, Moment, Owner, Ownership, Released, Renew, RenewRequest,
+    LockKey, Locks, LossReason, Moment, Owner, Ownership, Renew, RenewRequest,
 };
 use lock_memory::{MemoryBackend, lock_core};
 use tokio::time::{sleep, timeout};
@@ -77,7 +77,7 @@ async fn a_grant_with_a_lost_reply_is_released_and_the_waiter_tries_again() {
     backend.lose_next_reply();
     let guard = locks.lock("k").acquire().await.unwrap();
     assert_eq!(backend.len(), 1);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     backend.lose_next_reply();
     let error = locks.lock("k").try_acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Unknown { .. }), "{error}");
@@ -102,7 +102,7 @@ async fn short_partitions_and_single_failed_renewals_do_not_lose_the_lock() {
         sleep(15 * SECOND).await;
         assert!(guard.is_held());
     }
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(backend.is_empty());
 }
 
@@ -142,7 +142,13 @@ async fn another_client_gets_the_lock_after_the_deadline_of_a_disconnected_holde
     let next = next.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
     backend.heal();
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert!(matches!(
+        guard.release().await,
+        Err(LockError::Lost {
+            reason: LossReason::Taken,
+            ..
+        })
+    ));
     assert!(next.is_held());
 }
 

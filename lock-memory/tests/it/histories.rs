@@ -5,7 +5,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use lock_core::{
     AcquireRequest, Attempt, LocalHandoff, LockBackend, LockError, LockKey, LockOptions, Locks,
-    Owner, Released, RenewalPolicy,
+    Owner, RenewalPolicy,
 };
 use lock_memory::{MemoryBackend, lock_core};
 use lock_testkit::{History, Violation, seed};
@@ -43,7 +43,7 @@ async fn sixteen_tasks_take_three_locks(
                 if round % 4 == 0 {
                     drop(guard);
                 } else {
-                    assert_eq!(guard.release().await.unwrap(), Released::Released);
+                    guard.release().await.unwrap();
                 }
             }
         });

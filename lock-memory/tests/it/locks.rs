@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::{
-    Fence, GuardPolicy, LockError, LockGuard, LockOptions, Locks, LossReason, Moment, Released,
+    Fence, GuardPolicy, LockError, LockGuard, LockOptions, Locks, LossReason, Moment,
     RenewalPolicy, Ticket,
 };
 use lock_memory::{MemoryBackend, lock_core};
@@ -42,7 +42,7 @@ async fn a_lock_is_held_for_hours_while_others_find_it_busy() {
         let left = locks.lock("k").status().await.unwrap().unwrap().remaining;
         assert!(guard.remaining() <= left.unwrap());
     }
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(backend.is_empty());
 }
 
@@ -61,31 +61,28 @@ async fn a_lock_that_is_not_renewed_goes_to_the_waiter_after_its_deadline() {
         "{took:?}"
     );
     let next = next.unwrap();
-    assert_eq!(dead.release().await.unwrap(), Released::TakenOver);
+    assert!(matches!(
+        dead.release().await,
+        Err(LockError::Lost {
+            reason: LossReason::Taken,
+            ..
+        })
+    ));
     assert!(next.is_held());
 }
 
 #[tokio::test(start_paused = true)]
 async fn every_loss_is_reported_within_a_third_of_the_ttl() {
     type Happen = fn(&MemoryBackend);
-    let ways: [(Happen, LossReason, Released); 3] = [
-        (
-            |backend| assert!(backend.evict("p:k")),
-            LossReason::Absent,
-            Released::Expired,
-        ),
-        (
-            |backend| assert!(backend.expire("p:k")),
-            LossReason::Absent,
-            Released::Expired,
-        ),
+    let ways: [(Happen, LossReason); 3] = [
+        (|backend| assert!(backend.evict("p:k")), LossReason::Absent),
+        (|backend| assert!(backend.expire("p:k")), LossReason::Absent),
         (
             |backend| backend.steal("p:k", "thief", HOUR).unwrap(),
             LossReason::Taken,
-            Released::TakenOver,
         ),
     ];
-    for (happen, reason, found) in ways {
+    for (happen, reason) in ways {
         let (backend, locks) = locks();
         let lock = locks.with_prefix("p:").lock("k");
         let guard = lock.acquire().await.unwrap();
@@ -103,7 +100,8 @@ async fn every_loss_is_reported_within_a_third_of_the_ttl() {
         assert!(!guard.is_held());
         assert_eq!(guard.lost().await, reason, "also when asked again");
         sleep(100 * SECOND).await;
-        assert_eq!(guard.release().await.unwrap(), found);
+        let released = guard.release().await;
+        assert!(matches!(released, Err(LockError::Lost { reason: found, .. }) if found == reason));
         assert_eq!(
             backend.len(),
             left,
@@ -169,7 +167,7 @@ async fn waiters_are_woken_by_a_release_and_served_one_at_a_time() {
                 fence.admit(guard.fencing_token().unwrap()).unwrap();
                 sleep(MS).await;
             }
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
         });
     }
     sleep(60 * SECOND).await;
@@ -273,7 +271,7 @@ async fn a_ticket_resumes_a_lock_once() {
     );
     sleep(HOUR).await;
     assert!(guard.is_held());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     let again = there.resume(&ticket).await.unwrap_err();
     assert!(
         matches!(

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use async_trait::async_trait;
 use http_body_util::BodyExt as _;
 use lock_core::backend::Moment;
-use lock_core::{LockError, Locks, Released};
+use lock_core::{LockError, Locks};
 use lock_object_store::ObjectStoreBackend;
 use object_store::aws::AmazonS3Builder;
 use object_store::client::{
@@ -131,7 +131,7 @@ async fn assert_two_copies_are_one_grant(link: Link) {
     let other = link.to_same_bucket().locks().await.lock("k");
     let guard = lock.try_acquire().await.unwrap();
     assert!(other.try_acquire().await.unwrap_err().is_busy());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     // Two copies each of the attempt and of the release.
     assert_eq!(link.counts.lock().unwrap().1, 4);
     assert!(other.try_acquire().await.is_ok());
@@ -262,7 +262,7 @@ async fn a_waiter_and_a_holder_survive_a_short_lease_on_the_blob() {
     let guard = lock.acquire().await.unwrap();
     *link.statuses.lock().unwrap() = vec![412; 3];
     tokio::time::sleep(60 * SECOND).await;
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }
 
 /// Replicas that start together can choose the same probe, and keep it throttled.

@@ -1,6 +1,6 @@
 //! The settings that the guide gives for managed services, on imitations of those services.
 
-use lock_core::{Locks, Released};
+use lock_core::Locks;
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use lock_testkit::tcp_proxy::TcpProxy;
@@ -36,7 +36,7 @@ async fn locks_in_a_named_schema_exclude_each_other_with_and_without_a_pooler() 
         until(&server, queued, "1").await;
         guard.release().await
     });
-    assert_eq!(released.unwrap(), Released::Released);
+    released.unwrap();
     assert!(next.unwrap().is_held());
     assert_eq!(server.sql("SELECT to_regclass('public.fencelock')"), "");
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use lock_core::{
-    Attempt, Holder, LockBackend, LockError, LockKey, Moment, Owner, Ownership, Released, Renew,
+    Attempt, Holder, LockBackend, LockError, LockKey, Moment, Owner, Ownership, Renew,
 };
 use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
@@ -141,7 +141,7 @@ pub async fn a_held_lock_is_busy_and_says_who_holds_it<F: Fixture>(fixture: F) {
         assert!(error.is_retryable());
     }
     assert!(guard.is_held());
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// A holder that asks for its lock again finds it busy: through the same lock, a clone, another
@@ -155,7 +155,7 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
         let error = again.try_acquire().await.expect_err("taken twice");
         assert!(matches!(error, LockError::Busy { .. }), "{error}");
     }
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
     drop(hold(&lock).await);
 }
 
@@ -225,8 +225,7 @@ pub async fn holds_of_many_tasks_do_not_overlap<F: Fixture>(fixture: F) {
         "{holds} holds"
     );
     for released in releases.into_iter().flatten() {
-        let released = released.expect("a release gets a response");
-        assert_eq!(released, Released::Released);
+        released.expect("the release succeeds");
     }
     skip_if_incomplete(holds, 16 * rounds);
 }

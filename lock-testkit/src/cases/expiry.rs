@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::{
     AcquireRequest, Attempt, BackendErrorKind, LockBackend, LockError, LockGuard, Locks,
-    LossReason, MAX_TTL, MIN_TTL, Moment, Ownership, Released, Renew, RenewalPolicy,
+    LossReason, MAX_TTL, MIN_TTL, Moment, Ownership, Renew, RenewalPolicy,
 };
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot;
@@ -206,7 +206,7 @@ pub async fn a_ttl_counts_from_the_attempt_that_was_granted<F: Fixture>(fixture:
         "{left:?} left, {since:?} after the attempt that was granted"
     );
     assert_lasts(&fixture, &oracle, &key, HOLD, asked).await;
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// The lock of a holder that is gone becomes free when its ttl expires: not before, and not much
@@ -380,7 +380,7 @@ pub(super) async fn assert_guard_is_stale(guard: LockGuard) {
     assert!(matches!(guard.check(), Err(LockError::Lost { .. })));
     assert!(guard.renew_for(HOLD).await.is_err());
     let found = guard.release().await;
-    assert!(!matches!(found, Ok(Released::Released)), "{found:?}");
+    assert!(found.is_err(), "the release returned {found:?}");
 }
 
 crate::former_names::former_names!([crate::former_names::aliases] expiry);

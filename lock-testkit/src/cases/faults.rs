@@ -2,7 +2,7 @@
 //! known is reported as unknown and cleaned up, and no other holder is affected.
 
 use lock_core::{
-    BackendError, LockError, LockKey, Locks, LossReason, Moment, Ownership, Released, RenewalPolicy,
+    BackendError, LockError, LockKey, Locks, LossReason, Moment, Ownership, RenewalPolicy,
 };
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -149,8 +149,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
         let token = guard.fencing_token();
         assert!(token.is_none() || newest < token, "{newest:?}, {token:?}");
         newest = token;
-        let released = guard.release().await.expect("a release gets a response");
-        assert_eq!(released, Released::Released);
+        guard.release().await.expect("the release succeeds");
         assert!(is_free(&oracle, &key).await);
     }
     // These renewals are for the ttl of the grant, which every store supports.
@@ -159,8 +158,7 @@ pub async fn requests_that_arrive_twice_are_done_once<F: Fixture>(fixture: F) {
     let again = async || client.calls_of(Op::Renew).len() > before + 1;
     eventually("the lock is renewed twice", again).await;
     assert_lasts(&fixture, &oracle, &key, LEASE, asked).await;
-    let released = guard.release().await.expect("a release gets a response");
-    assert_eq!(released, Released::Released);
+    guard.release().await.expect("the release succeeds");
 }
 
 /// A renewal for longer than the grant that arrives twice makes the entry last as long as asked,
@@ -176,8 +174,7 @@ pub async fn an_extension_that_arrives_twice_is_applied_once<F: Fixture>(fixture
         assert_lasts(&fixture, &oracle, &key, ttl, asked).await;
         assert_outlives(&fixture, &oracle, &guard).await;
     }
-    let released = guard.release().await.expect("a release gets a response");
-    assert_eq!(released, Released::Released);
+    guard.release().await.expect("the release succeeds");
     assert!(is_free(&oracle, &key).await);
 }
 
@@ -195,8 +192,7 @@ pub async fn a_late_copy_shortens_nothing<F: Fixture>(fixture: F) {
         guard.renew_for(3 * HOLD).await.expect("the lock is held");
         client.next_call().await.apply().await;
         assert_lasts(&fixture, &oracle, &key, 3 * HOLD, asked).await;
-        let released = guard.release().await.expect("a release gets a response");
-        assert_eq!(released, Released::Released);
+        guard.release().await.expect("the release succeeds");
     }
 }
 
@@ -259,8 +255,7 @@ pub async fn a_hand_over_is_applied_once_and_released_if_its_answer_is_lost<F: F
         match (locks.resume(&ticket).await, effect) {
             (Ok(guard), Effect::Resend) => {
                 refused(&oracle, &key, &owner()).await;
-                let released = guard.release().await.expect("a release gets a response");
-                assert_eq!(released, Released::Released);
+                guard.release().await.expect("the release succeeds");
             }
             (Err(LockError::Unknown { .. }), Effect::LoseReply(_)) => {}
             (resumed, effect) => panic!("{effect:?} led to {resumed:?}"),

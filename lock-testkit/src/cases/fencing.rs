@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use lock_core::{
     AcquireRequest, Attempt, FencingRange, Grant, LockBackend, LockKey, MAX_TOKENS, Moment, Owner,
-    Ownership, Released, Renew,
+    Ownership, Renew,
 };
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -213,7 +213,7 @@ pub async fn a_guard_that_is_extended_keeps_its_token<F: Fixture>(fixture: F) {
             "{token:?}, but {told:?} was reported"
         );
         newest = token;
-        assert_eq!(guard.release().await.ok(), Some(Released::Released));
+        guard.release().await.expect("the release succeeds");
     }
 }
 

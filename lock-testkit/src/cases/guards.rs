@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::{
     BackendError, LockBackend, LockError, LockGuard, LockKey, LossReason, Moment, Ownership,
-    Released, RenewalPolicy,
+    RenewalPolicy,
 };
 use tokio::runtime::{Builder, Handle, RuntimeFlavor};
 use tokio::task::{LocalSet, spawn_blocking, spawn_local};
@@ -197,7 +197,7 @@ pub async fn two_hundred_locks_of_one_client_are_all_kept<F: Fixture>(fixture: F
     are_held().await;
     with_all(guards, async |guard| {
         let key = guard.key().clone();
-        assert_eq!(guard.release().await.ok(), Some(Released::Released));
+        guard.release().await.expect("the release succeeds");
         assert!(is_free(&oracle, &key).await);
     })
     .await;

@@ -3,7 +3,6 @@
 
 use lock_core::{
     AcquireRequest, Attempt, Holder, LockBackend, LockError, LockKey, Moment, Owner, Ownership,
-    Released,
 };
 
 use super::{
@@ -95,7 +94,7 @@ pub async fn a_ticket_works_once<F: Fixture>(fixture: F) {
     assert!(guard.fencing_token() > before || before.is_none());
     let error = a.resume(&ticket).await.expect_err("resumed twice");
     assert!(matches!(error, LockError::Lost { .. }), "{error}");
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
     let error = b
         .resume(&ticket)
         .await

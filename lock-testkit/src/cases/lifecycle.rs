@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use lock_core::{
     AcquireRequest, Attempt, LockBackend, LockError, Locks, LossReason, MAX_LABEL_BYTES, Moment,
-    Ownership, Released, Renew, RenewRequest,
+    Ownership, Renew, RenewRequest,
 };
 use tokio::runtime::{Builder, Handle};
 use tokio::task::JoinSet;
@@ -234,7 +234,7 @@ pub async fn a_status_tells_who_holds_the_lock<F: Fixture>(fixture: F) {
             "{left:?}"
         );
     }
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
     assert_eq!(status().await, None);
 }
 
@@ -441,7 +441,7 @@ pub async fn locks_work_on_a_runtime_with_one_thread<F: Fixture>(fixture: F) {
         assert!(guard.is_held());
         let lock = unrenewed(&others, &key);
         let (next, released) = tokio::join!(lock.acquire(), guard.release());
-        assert_eq!(released.ok(), Some(Released::Released));
+        released.expect("the release succeeds");
         drop(next.expect("the lock was released"));
         assert!(locks.shutdown().await && others.shutdown().await);
         is_over.store(true, Ordering::SeqCst);

@@ -1,6 +1,6 @@
 //! A holder that loses its lock learns of it, and does not affect the next holder.
 
-use lock_core::{BackendError, LockError, LossReason, Moment, Ownership, Released};
+use lock_core::{BackendError, LockError, LossReason, Moment, Ownership};
 use tokio::time::sleep;
 
 use super::{
@@ -8,6 +8,7 @@ use super::{
     locks, loss, owner, refused, release, remaining, renewed, resolution, take, unrenewed,
     watched_locks,
 };
+use crate::cases::steps::loss_of;
 use crate::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
 
@@ -46,7 +47,7 @@ pub async fn a_lock_that_was_taken_over_is_lost_and_left_alone<F: Fixture>(fixtu
         renewals,
         "a lost lock is still renewed"
     );
-    assert_eq!(guard.release().await.ok(), Some(Released::TakenOver));
+    assert_eq!(loss_of(guard.release().await), Some(LossReason::Taken));
     assert_lasts(&fixture, &oracle, &key, HOLD, asked).await;
     assert_eq!(release(&oracle, &key, &next).await, Ownership::Held);
 }
@@ -102,7 +103,7 @@ pub async fn a_lost_guard_stays_lost_when_its_client_takes_the_lock_again<F: Fix
     assert_eq!(loss(&old).await, LossReason::Taken);
     assert!(new.is_held());
     refused(&oracle, &key, &owner()).await;
-    assert_eq!(new.release().await.ok(), Some(Released::Released));
+    new.release().await.expect("the release succeeds");
 }
 
 /// A lost lock can be taken again while the old guard exists. Dropping the old guard does not
@@ -127,7 +128,7 @@ pub async fn a_lost_lock_can_be_taken_again_beside_the_old_guard<F: Fixture>(fix
     .await;
     assert!(new.is_held());
     refused(&oracle, &key, &owner()).await;
-    assert_eq!(new.release().await.ok(), Some(Released::Released));
+    new.release().await.expect("the release succeeds");
 }
 
 /// Makes renewals fail before they reach the store.

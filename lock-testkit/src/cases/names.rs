@@ -1,6 +1,6 @@
 //! Every key is a lock of its own, compared byte for byte.
 
-use lock_core::{LockError, LockKey, MAX_KEY_BYTES, Ownership, Released};
+use lock_core::{LockError, LockKey, MAX_KEY_BYTES, Ownership};
 use tokio::time::timeout;
 
 use super::waiting::{patient, subscribe, woken};
@@ -8,6 +8,7 @@ use super::{
     ANSWER, BOUND, HOLD, is_free, key, labelled, locks, owner, refused, release, take, unrenewed,
     watched_locks,
 };
+use crate::cases::steps::loss_of;
 use crate::fixture::Fixture;
 
 /// Endings that a careless store does not treat as plain bytes.
@@ -114,7 +115,7 @@ pub async fn the_same_name_under_two_prefixes_is_two_locks<F: Fixture>(fixture: 
         guards.push(guard.unwrap_or_else(|error| panic!("{}: {error}", lock.key())));
     }
     for guard in guards {
-        assert_eq!(guard.release().await.ok(), Some(Released::Released));
+        guard.release().await.expect("the release succeeds");
     }
 }
 
@@ -223,8 +224,7 @@ pub async fn guards_of_nearly_equal_names_are_held_side_by_side<F: Fixture>(fixt
     }
     for guard in guards {
         let key = guard.key().clone();
-        let released = guard.release().await.expect("a release gets a response");
-        assert_eq!(released, Released::Released, "{key}");
+        assert_eq!(loss_of(guard.release().await), None, "{key}");
     }
 }
 

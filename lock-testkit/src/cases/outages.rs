@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{LockError, Moment, Ownership, Released};
+use lock_core::{LockError, Moment, Ownership};
 use tokio::runtime::Handle;
 use tokio::time::sleep;
 
@@ -33,7 +33,7 @@ pub async fn a_held_lock_outlives_cut_connections<F: Fixture>(fixture: F) {
         remaining(&oracle, &key).await > LEASE - SECOND / 2 - resolution(&fixture)
     })
     .await;
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// A subscription keeps working after its connection was cut, or wakes its waiter as a precaution.
@@ -193,8 +193,8 @@ pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixtu
     })
     .await;
     let next = hold(&unrenewed(&locks, &key)).await;
-    assert_eq!(next.release().await.ok(), Some(Released::Released));
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    next.release().await.expect("the release succeeds");
+    guard.release().await.expect("the release succeeds");
 }
 
 /// After a restart of the store, a holder still has its lock or reports the loss, and the lock can
@@ -215,7 +215,7 @@ pub async fn a_holder_keeps_its_lock_or_reports_the_loss_after_a_restart<F: Fixt
     .await;
     drop(guard);
     let next = hold(&lock).await;
-    assert_eq!(next.release().await.ok(), Some(Released::Released));
+    next.release().await.expect("the release succeeds");
 }
 
 /// In a store that declares to survive a restart, a lock is still held afterwards, for as long as
@@ -231,7 +231,7 @@ pub async fn a_lock_outlives_a_restart<F: Fixture>(fixture: F) {
         locks.lock(key.name()).status().await.is_ok()
     })
     .await;
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// Fencing tokens increase even if the restarted store lost all data.

@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use lock_core::{Moment, Owner, Ownership, Released, Renew};
+use lock_core::{Moment, Owner, Ownership, Renew};
 use tokio::runtime::Handle;
 
 use super::{
@@ -113,7 +113,7 @@ pub async fn a_guard_may_go_to_other_tasks_and_threads<F: Fixture>(fixture: F) {
         guard.release().await
     });
     let found = released.await.expect("the task did not panic");
-    assert_eq!(found.ok(), Some(Released::Released));
+    found.expect("the release succeeds");
     assert!(is_free(&oracle, lock.key()).await);
 
     let guard = hold(&lock).await;

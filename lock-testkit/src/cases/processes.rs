@@ -5,7 +5,7 @@ use std::io::BufReader;
 use std::path::Path;
 use std::time::Duration;
 
-use lock_core::{Attempt, LockGuard, LockKey, Locks, Moment, Ownership, Released, RenewalPolicy};
+use lock_core::{Attempt, LockGuard, LockKey, Locks, Moment, Ownership, RenewalPolicy};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -57,8 +57,7 @@ pub async fn holds_of_several_processes_do_not_overlap<F: Fixture>(fixture: F) {
                     sleep(MILLISECOND).await;
                     fs::write(&counter, (seen + 1).to_string()).expect("a file can be written");
                     hold.released();
-                    let released = guard.release().await.expect("a release gets a response");
-                    assert_eq!(released, Released::Released);
+                    guard.release().await.expect("the release succeeds");
                 }
             });
         }
@@ -136,7 +135,7 @@ pub async fn the_lock_of_a_process_that_was_killed_comes_free_after_its_ttl<F: F
             "after {lasted:?} of {left:?}"
         );
         assert!(took < ttl + BOUND, "the lock became free after {took:?}");
-        assert_eq!(next.release().await.ok(), Some(Released::Released));
+        next.release().await.expect("the release succeeds");
     })
     .await;
 }

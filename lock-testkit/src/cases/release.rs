@@ -1,13 +1,14 @@
 //! A release frees the lock and reports what it found. A late release does not affect the next
 //! holder.
 
-use lock_core::{BackendError, LockBackend, LockError, Moment, Ownership, Released};
+use lock_core::{BackendError, LockBackend, LockError, LossReason, Moment, Ownership};
 use tokio::time::{sleep, timeout};
 
 use super::{
     BOUND, BRIEF, HOLD, SECOND, assert_lasts, assert_outlives, brief, eventually, evict, expire,
     hold, is_free, is_late, key, locks, owner, release, take, unrenewed, watched_locks,
 };
+use crate::cases::steps::loss_of;
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
@@ -21,7 +22,7 @@ pub async fn a_release_frees_the_lock_and_says_so<F: Fixture>(fixture: F) {
     for locks in [&a, &b, &a] {
         let guard = unrenewed(locks, &key).try_acquire().await;
         let guard = guard.expect("a lock that was released is free");
-        assert_eq!(guard.release().await.ok(), Some(Released::Released));
+        guard.release().await.expect("the release succeeds");
     }
 }
 
@@ -36,14 +37,14 @@ pub async fn a_release_reports_that_the_entry_was_lost<F: Fixture>(fixture: F) {
         let asked = Moment::now();
         let expected = if is_taken {
             take(&fixture, &oracle, &key, &next, HOLD).await;
-            Released::TakenOver
+            Some(LossReason::Taken)
         } else if oracle.capabilities().resends {
             // This may be the response to a resent request.
-            Released::Released
+            None
         } else {
-            Released::Expired
+            Some(LossReason::Absent)
         };
-        assert_eq!(guard.release().await.ok(), Some(expected));
+        assert_eq!(loss_of(guard.release().await), expected);
         if is_taken {
             assert_lasts(&fixture, &oracle, &key, HOLD, asked).await;
             release(&oracle, &key, &next).await;
@@ -73,13 +74,12 @@ pub async fn a_stale_guard_leaves_the_next_holder_alone<F: Fixture>(fixture: F) 
         } else {
             let (asked, released) = (Moment::now(), late.release().await);
             if !is_late(&released, asked) {
-                let found = released.as_ref().ok();
-                assert_eq!(found, Some(&Released::TakenOver), "{released:?}");
+                assert_eq!(loss_of(released), Some(LossReason::Taken));
             }
         }
         assert!(next.is_held());
         assert_outlives(&fixture, &oracle, &next).await;
-        assert_eq!(next.release().await.ok(), Some(Released::Released));
+        next.release().await.expect("the release succeeds");
     }
 }
 

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use lock_core::{
     Attempt, BackendError, LockBackend, LockError, LockKey, LossReason, MAX_TTL, Moment, Owner,
-    Ownership, Released, Renew, RenewRequest, RenewalPolicy,
+    Ownership, Renew, RenewRequest, RenewalPolicy,
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::yield_now;
@@ -289,7 +289,7 @@ async fn assert_kept<F: Fixture>(fixture: &F, ttl: Duration, often: u32, long: D
         renewals * least <= since + 3 * least,
         "{renewals} renewals in {since:?}"
     );
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
     assert!(is_free(&oracle, &key).await);
 }
 
@@ -315,7 +315,7 @@ pub async fn a_renewal_whose_answer_is_lost_is_repeated<F: Fixture>(fixture: F) 
     })
     .await;
     assert!(guard.is_held(), "{:?}", guard.check());
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// A guard can be extended and shortened, and its lock is never free in between.
@@ -371,7 +371,7 @@ pub async fn a_guard_is_prolonged_and_shortened_and_never_free<F: Fixture>(fixtu
         is_over.store(true, Ordering::Relaxed);
     };
     tokio::join!(try_to_get_it, change);
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// Extending a guard while a late renewal arrives keeps the longer time, whichever comes first.
@@ -407,7 +407,7 @@ pub async fn extending_beside_renewals_keeps_the_longer_time<F: Fixture>(fixture
     assert_outlives(&fixture, &oracle, &guard).await;
     let left = guard.remaining() + asked.elapsed() + LEASE / 10;
     assert!(left >= before + 5 * add, "{guard:?}");
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
 }
 
 /// Extending a guard that lost its lock reports the reason. It neither recreates the entry nor
@@ -517,8 +517,7 @@ fn is_kept_while_computing<F: Fixture>(
                     let _ = watched.recv();
                 }
                 let is_held = guard.is_held();
-                let released = guard.release().await.ok();
-                (is_held, released == Some(Released::Released))
+                (is_held, guard.release().await.is_ok())
             })
         });
         let (mut is_busy, mut slowest) = (true, Duration::ZERO);

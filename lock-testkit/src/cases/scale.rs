@@ -6,7 +6,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use lock_core::{
     Attempt, BackendError, LockBackend as _, LockError, LockGuard, LockKey, Locks, Moment,
-    Released, RenewalPolicy,
+    RenewalPolicy,
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -16,6 +16,7 @@ use super::{
     cut_connections, eager, eventually, extra_latency, hold, is_free, is_paused, key, locks, owner,
     release, scaled, unrenewed, watched_locks, with_all,
 };
+use crate::cases::steps::loss_of;
 use crate::child_processes;
 use crate::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
@@ -66,8 +67,7 @@ pub async fn many_locks_are_held_at_once<F: Fixture>(fixture: F) {
         assert_outlives(&fixture, &oracle, guard).await;
     }
     for released in with_all(guards, LockGuard::release).await {
-        let released = released.expect("a release gets a response");
-        assert_eq!(released, Released::Released, "one of many was lost");
+        assert_eq!(loss_of(released), None, "one of many was lost");
     }
     for key in names.iter().step_by(names.len() / 40) {
         assert!(is_free(&oracle, key).await, "{key} is still held");

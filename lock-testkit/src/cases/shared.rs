@@ -11,7 +11,7 @@ use std::time::Duration;
 use lock_core::backend::UNLIMITED;
 use lock_core::{
     AcquireRequest, Attempt, FencingRange, Grant, LockBackend, LockError, LockKey, Moment, Owner,
-    Ownership, Released, Renew,
+    Ownership, Renew,
 };
 use tokio::sync::Barrier;
 use tokio::task::JoinSet;
@@ -246,7 +246,7 @@ pub async fn a_ticket_moves_one_reader<F: Fixture>(fixture: F) {
     assert!(matches!(error, LockError::Lost { .. }), "{error}");
     assert_eq!(release(&oracle, &key, &before).await, Ownership::Held);
     read(&oracle, &key, &after, HOLD).await;
-    assert_eq!(guard.release().await.ok(), Some(Released::Released));
+    guard.release().await.expect("the release succeeds");
     assert_eq!(release(&oracle, &key, &after).await, Ownership::Held);
     assert!(is_free(&oracle, &key).await);
 }

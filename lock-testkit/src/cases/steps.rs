@@ -9,7 +9,7 @@ use std::time::Duration;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, DistributedLock, Grant, Holder,
     LockBackend, LockError, LockGuard, LockKey, Locks, LossReason, MAX_TTL, Moment, Owner,
-    Ownership, Released, Renew, RenewRequest, RenewalPolicy, RetryPolicy,
+    Ownership, Renew, RenewRequest, RenewalPolicy, RetryPolicy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -180,10 +180,29 @@ pub(crate) fn brief(locks: &Locks, key: &LockKey) -> DistributedLock {
         .with_min_validity(MILLISECOND)
 }
 
-/// Whether the release of a [`brief`] guard, which was sent at `asked`, got no response in time. A
-/// busy machine can cause that.
-pub(crate) fn is_late(released: &Result<Released, LockError>, asked: Moment) -> bool {
-    matches!(released, Err(LockError::Unknown { .. })) && asked.elapsed() >= BRIEF * 4 / 5
+/// Whether the release of a [`brief`] guard past its deadline, which was sent at `asked`, got no
+/// response in time. A busy machine can cause that.
+pub(crate) fn is_late(released: &Result<(), LockError>, asked: Moment) -> bool {
+    let is_unconfirmed = matches!(
+        released,
+        Err(LockError::Lost {
+            reason: LossReason::Unconfirmed,
+            ..
+        })
+    );
+    is_unconfirmed && asked.elapsed() >= BRIEF * 4 / 5
+}
+
+/// Returns the loss that a release has reported. The store must have responded.
+#[track_caller]
+pub(crate) fn loss_of(released: Result<(), LockError>) -> Option<LossReason> {
+    match released {
+        Err(LockError::Lost { reason, .. }) => Some(reason),
+        other => {
+            other.expect("a release gets a response");
+            None
+        }
+    }
 }
 
 /// Acquires a lock that must be granted. Failures that a busy machine can cause are retried.

@@ -198,7 +198,7 @@ macro_rules! verdicts {
 verdicts! {
     holds_of_several_processes_do_not_overlap: PRIVATE, "two holds overlap";
     the_lock_of_a_process_that_was_killed_comes_free_after_its_ttl: ENDS_IN_THE_CLIENT, "should be granted";
-    a_process_that_was_stopped_leaves_the_next_holder_alone: CLOCK_STANDS_STILL, "Ok(Released)";
+    a_process_that_was_stopped_leaves_the_next_holder_alone: CLOCK_STANDS_STILL, "the release returned Ok(())";
 }
 
 #[test]

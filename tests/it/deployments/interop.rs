@@ -101,7 +101,7 @@ async fn their_lock_excludes_ours(server: RedisServer, locks: Locks, mut peer: P
     assert_eq!(peer.ask("release n").await, "released");
     let guard = soon("the release is found", waiting).await.unwrap();
     assert_eq!(peer.ask("acquire n 30000 0").await, "busy");
-    assert_eq!(guard.unwrap().release().await.unwrap(), Released::Released);
+    guard.unwrap().release().await.unwrap();
 }
 
 async fn our_lock_excludes_theirs(server: RedisServer, locks: Locks, mut peer: Peer) {
@@ -119,7 +119,7 @@ async fn our_lock_excludes_theirs(server: RedisServer, locks: Locks, mut peer: P
     let (value, left) = entry(&server, lock.key().as_str());
     assert_eq!(value, ours, "they wrote over it");
     assert!(0 < left && left <= 4000, "{left}");
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert_eq!(peer.ask("acquire n 30000 5000").await, "held");
     assert!(lock.try_acquire().await.unwrap_err().is_busy());
     assert_eq!(peer.ask("release n").await, "released");
@@ -136,11 +136,11 @@ async fn an_expired_lock_goes_to_the_waiter(server: RedisServer, locks: Locks, m
     let guard = theirs.acquire().await.unwrap();
     assert_eq!(peer.ask("release theirs").await, "lost");
     assert!(guard.is_held());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     let guard = extended.acquire().await.unwrap();
     assert_eq!(peer.ask("extend extended 90000").await, "lost");
     assert!(pttl(&server, guard.key().as_str()) > 90_000);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 
     let options = brief(SECOND).with_renewal(RenewalPolicy::never());
     let guard = ours.with_options(options).acquire().await.unwrap();
@@ -153,7 +153,7 @@ async fn an_expired_lock_goes_to_the_waiter(server: RedisServer, locks: Locks, m
     .await;
     assert!(!guard.is_held());
     let (theirs, _) = entry(&server, &key);
-    assert_ne!(guard.release().await.ok(), Some(Released::Released));
+    assert!(guard.release().await.unwrap_err().is_lost());
     // A release in the background would have come by then.
     sleep(300 * MS).await;
     assert_eq!(entry(&server, &key).0, theirs);

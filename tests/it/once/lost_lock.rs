@@ -14,6 +14,21 @@ async fn succeeds_promptly(run: PeriodGuard) {
     timeout(5 * SECOND, run.done()).await.unwrap().unwrap();
 }
 
+async fn reports_its_loss_promptly(run: PeriodGuard) {
+    let error = timeout(5 * SECOND, run.done()).await.unwrap().unwrap_err();
+    assert!(error.is_lost(), "{error}");
+}
+
+async fn finish_both(lost: PeriodGuard, successor: PeriodGuard, is_successor_first: bool) {
+    if is_successor_first {
+        succeeds_promptly(successor).await;
+        reports_its_loss_promptly(lost).await;
+    } else {
+        reports_its_loss_promptly(lost).await;
+        succeeds_promptly(successor).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn the_note_of_either_run_records_the_success_of_both() {
     // The note of a month needs a renewal after its attempt.
@@ -23,13 +38,8 @@ async fn the_note_of_either_run_records_the_success_of_both() {
             let clock = Clock::at("2027-03-01T02:00:00Z");
             let lost = begin(clock.job(&store, per)).await;
             assert!(store.evict("job"));
-            let mut both = [lost, begin(clock.job(&store, per)).await];
-            if is_successor_first {
-                both.reverse();
-            }
-            for run in both {
-                succeeds_promptly(run).await;
-            }
+            let successor = begin(clock.job(&store, per)).await;
+            finish_both(lost, successor, is_successor_first).await;
             let lock = Locks::new(store.client()).lock("job");
             assert_eq!(lock.status().await.unwrap(), None);
             sleep(later).await;
@@ -54,7 +64,7 @@ async fn the_note_of_either_run_records_the_success_of_both_on_a_quorum() {
         assert!(store.evict("job"));
     }
     let successor = begin(daily()).await;
-    succeeds_promptly(lost).await;
+    reports_its_loss_promptly(lost).await;
     succeeds_promptly(successor).await;
     assert!(!runs(daily()).await);
 }
@@ -70,7 +80,7 @@ async fn a_repeated_successor_runs_in_its_next_periods() {
     let body = async |_: &PeriodGuard| {
         count += 1;
         if let Some(lost) = lost.take() {
-            succeeds_promptly(lost).await;
+            reports_its_loss_promptly(lost).await;
         }
         Ok::<_, LockError>(())
     };
@@ -90,13 +100,8 @@ async fn runs_of_different_periods_each_get_a_note() {
             sleep(SECOND).await;
             assert!(store.evict("job"));
             let later = clock.job(&store, next);
-            let mut both = [lost, begin(later.clone()).await];
-            if is_successor_first {
-                both.reverse();
-            }
-            for run in both {
-                succeeds_promptly(run).await;
-            }
+            let successor = begin(later.clone()).await;
+            finish_both(lost, successor, is_successor_first).await;
             assert!(!runs(earlier).await);
             assert!(!runs(later).await);
         }
@@ -110,7 +115,7 @@ async fn the_note_of_a_successor_with_any_result_records_the_success() {
     let lost = begin(clock.job(&store, Per::Day)).await;
     assert!(store.evict("job"));
     drop(begin(clock.job(&store, Per::Day).any_result()).await);
-    succeeds_promptly(lost).await;
+    reports_its_loss_promptly(lost).await;
     assert!(!runs(clock.job(&store, Per::Day)).await);
 }
 
@@ -130,4 +135,17 @@ async fn the_note_of_any_result_stops_a_second_start() {
     assert!(first.unwrap().is_some());
     let error = second.unwrap_err().to_string();
     assert!(error.contains("another note occupies its key"), "{error}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_whose_release_reveals_a_loss_is_recorded_as_a_success() {
+    let store = crate::store();
+    let clock = Clock::at("2027-03-01T02:00:00Z");
+    let job = clock.job(&store, Per::Day);
+    let body = async |_: &PeriodGuard| store.steal("job", "rival", SECOND);
+    assert!(job.with(body).await.unwrap_err().is_lost());
+    sleep(5 * SECOND).await;
+    assert!(!runs(clock.job(&store, Per::Day)).await);
+    let history = super::max_starts::history(store).await;
+    assert!(history.last_success.is_some() && history.last_failure.is_none());
 }

@@ -85,7 +85,7 @@ async fn a_lock_stays_held_while_a_minority_fails() {
             member.recover().await;
         }
         have_it(&members, true).await;
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         have_it(&members, false).await;
     }
 }

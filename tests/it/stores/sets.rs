@@ -1,6 +1,4 @@
 //! Large sets of locks.
-
-use fencelock::Released;
 use lock_testkit::tcp_proxy::TcpProxy;
 
 use super::{STORES, Servers};
@@ -17,7 +15,7 @@ async fn a_thousand_free_locks_take_at_most_fifty_round_trips() {
     let set = locks.all((0..1000).map(|n| ("k", n)));
     let guard = set.acquire().await.unwrap();
     assert_eq!(entries(&server).len(), 1000);
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert_eq!(entries(&server).len(), 0);
     println!("{} round trips", proxy.round_trips());
     assert!(proxy.round_trips() <= 50, "{}", proxy.round_trips());
@@ -35,10 +33,10 @@ async fn sets_of_a_thousand_locks_that_overlap_take_turns_on_each_store() {
         assert_eq!(guard.guards().len(), 1000);
         assert!(second.try_acquire().await.unwrap_err().is_busy());
         let (next, released) = tokio::join!(second.acquire(), guard.release());
-        assert_eq!(released.unwrap(), Released::Released, "{store:?}");
+        assert!(released.is_ok(), "{store:?}: {released:?}");
         // This call takes its first 500 locks, and waits for the others.
         let (again, released) = tokio::join!(first.acquire(), next.unwrap().release());
-        assert_eq!(released.unwrap(), Released::Released, "{store:?}");
+        assert!(released.is_ok(), "{store:?}: {released:?}");
         again.unwrap().release().await.unwrap();
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
     FredBackend, LocalHandoff, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend,
-    Quorum, RedisBackend, Released, RenewalPolicy,
+    Quorum, RedisBackend, RenewalPolicy,
 };
 use sqlx::postgres::{PgConnectOptions, PgPool};
 
@@ -26,10 +26,9 @@ async fn take_shared(locks: &Locks, key: &str) -> LockGuard {
 }
 
 async fn give_back(guard: LockGuard) {
-    let answer = guard.release().await;
-    if !matches!(answer, Ok(Released::Released)) {
+    if let Err(error) = guard.release().await {
         // A lost lock shows in the figures.
-        eprintln!("not released: {answer:?}");
+        eprintln!("not released: {error}");
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use fencelock::backend::Capabilities;
 use fencelock::{
     DistributedLock, Holder, JobFailure, JobState, LocalHandoff, LockBackend as _, LockError,
-    LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, Released, RenewalPolicy,
+    LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
 };
 use tokio::time::timeout;
 
@@ -368,12 +368,7 @@ impl Held {
                     log::say(&"resigning, because the command has ended");
                 }
                 log::step(&"releasing the lock");
-                if locks.release().await? != Released::Released {
-                    print_error(
-                        &"the command has ended, but its lock was lost before it could be released",
-                    );
-                }
-                return Ok(());
+                return locks.release().await;
             }
             (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
             (Self::Job(job), _) => {

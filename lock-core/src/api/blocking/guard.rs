@@ -12,7 +12,6 @@ use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};
 use crate::types::fencing::FencingToken;
 use crate::types::key::LockKey;
-use crate::types::released::Released;
 
 /// A held lock: [`crate::LockGuard`] with blocking calls.
 ///
@@ -126,7 +125,7 @@ impl LockGuard {
     /// # Errors
     ///
     /// See [`crate::LockGuard::release`].
-    pub fn release(self) -> Result<Released, LockError> {
+    pub fn release(self) -> Result<(), LockError> {
         self.inner.driver.wait(self.guard.release())?
     }
 

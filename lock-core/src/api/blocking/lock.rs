@@ -101,7 +101,7 @@ impl DistributedLock {
     /// # let locks = Locks::new(fixtures::examples::locks_in_memory()).unwrap();
     /// let guard = locks.lock("import").acquire()?;
     /// println!("importing");
-    /// let _ = guard.release(); // a failed release does not undo the work
+    /// guard.release()?;
     /// # Ok(()) }
     /// ```
     pub fn acquire(&self) -> Result<LockGuard, LockError> {

@@ -35,6 +35,8 @@ impl Election {
     /// - [`LockError::Unsupported`] if the store has no fencing tokens.
     /// - [`LockError::Invalid`] for an invalid [takeover delay](Self::with_takeover_delay) or
     ///   [standby interval](Self::with_standby_interval).
+    /// - [`LockError::Lost`] if `lead` has returned, and the resignation reveals that the
+    ///   leadership was lost before. The candidate does not lead again.
     /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
     /// - Other errors that a retry cannot fix: see
     ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
@@ -75,9 +77,16 @@ impl Election {
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {
                 Ok(output) if is_final => {
-                    // If this fails, it is retried in the background.
-                    let _ = boxed(join(guard.release(), listing.leave())).await;
-                    return Ok(output);
+                    let (released, ()) = boxed(join(guard.release(), listing.leave())).await;
+                    return match released {
+                        Err(lost @ LockError::Lost { reason, .. })
+                            if reason != LossReason::ShutDown =>
+                        {
+                            Err(lost)
+                        }
+                        // A failed release is retried in the background.
+                        _ => Ok(output),
+                    };
                 }
                 _ => {
                     let reason = guard.lost().await;

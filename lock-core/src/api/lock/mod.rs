@@ -258,7 +258,7 @@ impl DistributedLock {
     /// let lock = locks.lock(("order", 7)).with_wait(std::time::Duration::from_secs(5));
     /// let guard = lock.acquire().await?;
     /// println!("fencing token {:?}", guard.fencing_token());
-    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// guard.release().await?;
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {

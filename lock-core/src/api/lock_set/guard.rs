@@ -10,7 +10,6 @@ use crate::api::body::{Held, OwnedBody};
 use crate::api::concurrent::join_in_batches;
 use crate::api::guard::{LockGuard, after_work};
 use crate::types::error::{LockError, LossReason};
-use crate::types::released::Released;
 
 /// The guard of several locks. When one of them is lost, all of them count as lost.
 ///
@@ -141,35 +140,38 @@ impl LockSetGuard {
         Ok(LossWatch::new(&self.guards).run(future).await?)
     }
 
-    /// Releases the locks in batches of 100, and waits for the responses. The result is
-    /// [`Released::Released`] if all of them were held until now. Takes at most one operation
-    /// timeout for each batch. After an error, the other locks are released in the background.
+    /// Releases the locks in batches of 100, and waits for the responses. Takes at most one
+    /// operation timeout for each batch. After an error, the other locks are released in the
+    /// background.
     ///
     /// # Errors
     ///
-    /// As for [`LockGuard::release`].
+    /// As for [`LockGuard::release`]. If there are several errors, a loss is returned first.
     ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the release continues in the background.
     ///
     /// ```
-    /// # use lock_core::{LockError, Released};
+    /// # use lock_core::LockError;
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
     /// # let guard = locks.all(["orders", "stock"]).acquire().await?;
-    /// if guard.release().await? != Released::Released {
-    ///     println!("a lock had expired before the release");
-    /// }
+    /// guard.release().await?;
     /// # Ok(()) }
     /// ```
-    pub fn release(self) -> impl Future<Output = Result<Released, LockError>> + Send + use<> {
+    pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let held = self.check();
         let released = self.guards.into_iter().map(LockGuard::release);
         let released = join_in_batches(released.collect());
         async move {
-            let mut outcomes = released.await.into_iter();
-            let failed = outcomes.find(|outcome| !matches!(outcome, Ok(Released::Released)));
-            failed.unwrap_or(Ok(Released::Released))
+            let errors = released.await.into_iter().filter_map(Result::err);
+            match errors.min_by_key(|error| !error.is_lost()) {
+                None => Ok(()),
+                Some(error) if error.is_lost() => Err(error),
+                // The lost lock may be in a batch that was not awaited.
+                Some(error) => held.and(Err(error)),
+            }
         }
     }
 

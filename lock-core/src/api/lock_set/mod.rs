@@ -149,7 +149,7 @@ impl LockSet {
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
     /// let guard = locks.all(["orders", "stock"]).acquire().await?;
     /// guard.run(async { println!("exporting both tables") }).await?;
-    /// let _ = guard.release().await; // a failed release does not undo the work
+    /// guard.release().await?;
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockSetGuard, LockError> {

@@ -26,11 +26,11 @@ use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::shutdown::{Call, InFlight};
 use crate::policy::Timeouts;
 use crate::runtime::timer;
+use crate::telemetry;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::outage_log::OutageLog;
 use crate::types::error::LockError;
 use crate::types::key::LockKey;
-use crate::types::released::Released;
 
 mod abandoned;
 mod outcome;
@@ -258,21 +258,14 @@ impl StoreClient {
         .await
     }
 
-    /// Converts the store's response to a release into the result for the caller: the lock was
-    /// released, had expired, or had another owner.
-    pub(crate) fn released(
-        &self,
-        key: &LockKey,
-        outcome: Outcome<Ownership>,
-    ) -> Result<Released, LockError> {
-        Ok(match outcome.into_result(key)? {
-            Ownership::Held => Released::Released,
-            // Count a missing entry as released: the store's client library may have sent the
-            // release twice, and the first copy may have removed the entry.
-            Ownership::Absent if self.capabilities.resends => Released::Released,
-            Ownership::Absent => Released::Expired,
-            Ownership::Taken => Released::TakenOver,
-        })
+    /// Records the result of a release in the traces and metrics.
+    pub(crate) fn count_release(&self, key: &LockKey, response: &Result<Ownership, LockError>) {
+        match response {
+            Ok(Ownership::Absent) if self.capabilities.resends => {
+                telemetry::released(key, &Ok(Ownership::Held));
+            }
+            _ => telemetry::released(key, response),
+        }
     }
 }
 

@@ -10,14 +10,14 @@ use std::sync::Arc;
 
 use super::release::{ReleasePlan, Successor};
 use super::validity::Validity;
+use super::work_end::WorkEnd;
 use super::{Lease, RETRY_PAUSE};
 use crate::backend::Renew;
 use crate::engine::client::{Budget, InFlightCall, MAX_REJECTION_TIME};
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
-use crate::types::error::LossReason;
-use crate::types::released::Released;
+use crate::types::error::{LockError, LossReason};
 
 /// An entry that stays in the store after its lease has ended, and is no longer renewed
 /// automatically. A shutdown does not release the entry, but waits until this value is dropped.
@@ -35,6 +35,7 @@ pub(crate) struct ClosedLease {
     /// `validity` field cannot supply this time: it was copied from the lease just before the lease
     /// ended, so it may miss the last renewal.
     latest_expiry: Deadline,
+    work_end: WorkEnd,
 }
 
 impl Lease {
@@ -61,6 +62,7 @@ impl Lease {
             call,
             validity,
             latest_expiry,
+            work_end: WorkEnd::HeldUntil(deadline),
             limit: now.after(allowed.min(MAX_REJECTION_TIME.saturating_add(self.options.ttl()))),
         })
     }
@@ -105,15 +107,14 @@ impl ClosedLease {
         }
     }
 
-    /// Releases the entry, and returns the store's response. If the request fails, returns `None`
-    /// and retries in the background.
-    pub(crate) async fn release(&self) -> Option<Released> {
+    /// Releases the entry. A request that fails is retried in the background.
+    pub(crate) async fn release(&self) -> Result<(), LockError> {
         let lease = self.call.get();
         let response = lease.send_release(Moment::now()).await;
         if response.is_err() {
             let expiry = self.latest_expiry.later(self.validity.latest_expiry());
             drop(lease.cleanup(&lease.schedule, expiry, None));
         }
-        response.ok()
+        lease.release_result(self.work_end, response)
     }
 }

@@ -126,8 +126,7 @@ impl KeepCall {
         if let Some(entry) = self.begin()? {
             return Shield::new(spawner.runtime(), spawner.task(entry)).await;
         }
-        let loss = lease.release().await?.loss();
-        loss.map_or(Ok(()), |reason| Err(lease.lost(reason)))
+        lease.release(lease.work_end()).await
     }
 
     /// Starts a `keep_for` call by ending the lease. Returns the remaining step, which the caller

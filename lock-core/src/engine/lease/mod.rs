@@ -24,6 +24,7 @@
 //! | `linger.rs` | keeps a released entry briefly, in case a local task asks again |
 //! | `pin.rs` | keeps the entry from passing to another holder, so that writes can depend on it |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
+//! | `work_end.rs` | whether the response to a release proves a loss |
 //! | `closed.rs` | the end of a job, which records its success before the release |
 //! | `keep.rs` | `keep_for`: keeps the entry after the lease, until a period is over |
 
@@ -63,6 +64,7 @@ mod renewer;
 mod state;
 mod update;
 mod validity;
+mod work_end;
 
 use handoff::HandoffChain;
 use state::{State, StateGuard};

@@ -12,7 +12,9 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use super::state::{EntryState, Transfer};
+use super::work_end::WorkEnd;
 use super::{HeadPosition, Lease, Schedule};
+use crate::backend::Ownership;
 use crate::engine::client::{Budget, InFlightCall, PendingRelease};
 use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
@@ -20,9 +22,7 @@ use crate::policy::validity;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
 use crate::runtime::yielding::let_ready_tasks_run;
-use crate::telemetry;
 use crate::types::error::{LockError, LossReason};
-use crate::types::released::Released;
 
 /// What to do with the store's entry when a lease is closed.
 pub(super) enum ReleasePlan {
@@ -39,9 +39,9 @@ pub(super) enum ReleasePlan {
         call: InFlightCall<Arc<Lease>>,
     },
     /// The entry is known to be gone.
-    Gone(Released),
-    /// The lease was already closed, for this reason.
-    AlreadyClosed(LossReason),
+    Gone(Ownership),
+    /// The lease was already closed.
+    AlreadyClosed,
 }
 
 /// Blocks this process's attempts for the lock until this value is dropped. The releasing task
@@ -81,9 +81,9 @@ impl Lease {
             state.validity.lower_deadline(now.after(timeout));
         }
         match ended {
-            Some(LossReason::Absent) => ReleasePlan::Gone(Released::Expired),
-            Some(LossReason::Taken) => ReleasePlan::Gone(Released::TakenOver),
-            Some(reason) if was_closed => ReleasePlan::AlreadyClosed(reason),
+            Some(LossReason::Absent) => ReleasePlan::Gone(Ownership::Absent),
+            Some(LossReason::Taken) => ReleasePlan::Gone(Ownership::Taken),
+            Some(_) if was_closed => ReleasePlan::AlreadyClosed,
             _ => ReleasePlan::Send {
                 now,
                 latest_expiry: state.validity.latest_expiry(),
@@ -121,7 +121,7 @@ impl Lease {
     /// process. Otherwise this method releases the entry in the store, and waits at most one
     /// operation timeout for the response. If it must send that release outside a runtime, it
     /// returns an error and releases the entry in the background.
-    pub(crate) async fn release(self: &Arc<Self>) -> Result<Released, LockError> {
+    pub(crate) async fn release(self: &Arc<Self>, work_end: WorkEnd) -> Result<(), LockError> {
         if self.try_hand_off() {
             // Yield so that the next holder can start, even if the caller never awaits again.
             //
@@ -130,7 +130,7 @@ impl Lease {
             // queue empty, and release the lock in the store. A caller that locks in a loop would
             // then need a round trip to the store instead of getting a hand-off.
             let_ready_tasks_run().await;
-            return Ok(Released::Released);
+            return Ok(());
         }
         let (now, latest_expiry, successor, call) = match self.close(LossReason::Released) {
             ReleasePlan::Send {
@@ -139,14 +139,15 @@ impl Lease {
                 successor,
                 call,
             } => (now, latest_expiry, successor, call),
-            ReleasePlan::Gone(released) => return Ok(released),
-            ReleasePlan::AlreadyClosed(reason) => return Err(self.lost(reason)),
+            ReleasePlan::Gone(found) => return self.release_result(work_end, Ok(found)),
+            // A shutdown that releases the lock after the work is no loss.
+            ReleasePlan::AlreadyClosed => return work_end.check(self),
         };
         if !self.schedule.spawner().is_here()
             && let Err(error) = self.context.schedule(&self.key)
         {
             drop(self.cleanup(&self.schedule, latest_expiry, Some(successor)));
-            return Err(error);
+            return self.release_result(work_end, Err(error));
         }
         let call = async move {
             let lease = call.get();
@@ -158,7 +159,8 @@ impl Lease {
             drop(successor);
             response
         };
-        Shield::new(self.schedule.runtime(), call).await
+        let response = Shield::new(self.schedule.runtime(), call).await;
+        self.release_result(work_end, response)
     }
 
     /// Sends the release, and waits at most one operation timeout for the response. The timeout
@@ -167,16 +169,16 @@ impl Lease {
     pub(super) fn send_release(
         &self,
         now: Moment,
-    ) -> impl Future<Output = Result<Released, LockError>> {
+    ) -> impl Future<Output = Result<Ownership, LockError>> {
         let store = self.store();
         let timeouts = self.options.timeouts();
         let budget = Budget::since(now, timeouts.usual).for_lock(timeouts);
         store
             .release(&self.key, &self.owner, budget)
             .map(|outcome| {
-                let result = store.released(&self.key, outcome);
-                telemetry::released(&self.key, &result);
-                result
+                let response = outcome.into_result(&self.key);
+                store.count_release(&self.key, &response);
+                response
             })
     }
 

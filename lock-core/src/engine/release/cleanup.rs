@@ -26,11 +26,9 @@ use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
-use crate::telemetry;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
-use crate::types::released::Released;
 
 /// While a runtime shuts down, a failed release is retried only if its request took at least this
 /// long. Such a request may only have been waiting for a connection to open. A request that failed
@@ -385,13 +383,13 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             Outcome::Unknown(_) => ReleaseOutcome::Unknown,
         };
         if !self.may_appear_later {
-            let result = match outcome {
+            let response = match outcome {
                 // An earlier release may have removed the entry, so a missing entry does not mean
                 // that the lock was lost.
-                Outcome::Answered(_) if self.is_repeated => Ok(Released::Released),
-                outcome => self.store.released(&self.key, outcome),
+                Outcome::Answered(_) if self.is_repeated => Ok(Ownership::Held),
+                outcome => outcome.into_result(&self.key),
             };
-            telemetry::released(&self.key, &result);
+            self.store.count_release(&self.key, &response);
         }
         release_outcome
     }

@@ -20,7 +20,8 @@ impl OncePer {
     /// # Errors
     ///
     /// The errors of [`acquire`](Self::acquire), those of the body, and [`LockError::Lost`] if the
-    /// lock was lost before the body was done.
+    /// lock was lost before the body was done. If only the release reveals the loss, the period is
+    /// done anyway.
     ///
     /// # Cancel safety
     ///

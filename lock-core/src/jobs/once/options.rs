@@ -1,9 +1,12 @@
 //! The options of a job.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::OncePer;
+use crate::jobs::calendar::period::Period;
 use crate::jobs::history::no_result::ReportOptions;
+use crate::jobs::run::success::RunInfo;
 use crate::telemetry::jobs::JobLog;
 
 impl OncePer {
@@ -123,6 +126,14 @@ impl OncePer {
             metric_label: self.metric_label,
             any_result: self.any_result,
         }
+    }
+
+    pub(crate) fn run_info(&self, period: Period) -> Arc<RunInfo> {
+        Arc::new(RunInfo {
+            name: self.log().name.map(str::to_owned),
+            lock: self.lock.clone(),
+            period,
+        })
     }
 
     /// The log of this job. A lock's name can be personal data, so the metric label is the

@@ -11,9 +11,8 @@ use futures_util::future::select;
 
 use super::meter::Meter;
 use super::stop::StopSignal;
-use super::success::Success;
+use super::success::{Failures, RunInfo, Success};
 use crate::api::guard::LockGuard;
-use crate::api::lock::DistributedLock;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::event::{JobFailure, JobOutcome};
@@ -23,7 +22,6 @@ use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{FAILED, Found, JobState};
 use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
-use crate::telemetry;
 use crate::types::error::{BackendError, LockError, LossReason};
 
 /// The held lock of a job that has not yet succeeded in this period. It dereferences to the
@@ -51,8 +49,7 @@ pub struct PeriodGuard {
     /// the marker.
     pub(crate) running: Option<LockGuard>,
     pub(crate) guard: LockGuard,
-    pub(crate) lock: DistributedLock,
-    pub(crate) period: Period,
+    pub(crate) run: Arc<RunInfo>,
     /// The free key for the note of the success. `None` if the period is already marked as done.
     pub(crate) room: Option<&'static str>,
     /// The entry that counts this run, if the job has a limit on its starts.
@@ -71,7 +68,7 @@ impl PeriodGuard {
     /// The period for which the job runs, even if that period has ended since.
     #[must_use]
     pub fn period(&self) -> &Period {
-        &self.period
+        &self.run.period
     }
 
     /// Waits until the job is being stopped, and returns [`LockError::Stopped`] for the body to
@@ -108,7 +105,7 @@ impl PeriodGuard {
     /// # }
     /// ```
     pub async fn stopped(&self) -> LockError {
-        let shutdown = self.lock.store().job_polls.closed();
+        let shutdown = self.run.lock.store().job_polls.closed();
         select(pin!(self.stop.sent()), pin!(shutdown)).await;
         self.report_stop()
     }
@@ -134,7 +131,7 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub fn check_stop(&self) -> Result<(), LockError> {
-        if self.stop.is_sent() || self.lock.store().job_polls.is_closed() {
+        if self.stop.is_sent() || self.run.lock.store().job_polls.is_closed() {
             return Err(self.report_stop());
         }
         Ok(())
@@ -152,10 +149,10 @@ impl PeriodGuard {
     ///
     /// # Errors
     ///
-    /// After an error, the success may not be recorded, so the job may run again:
-    ///
-    /// - [`LockError::Lost`] if the lock is lost.
-    /// - The errors of [`DistributedLock::acquire`], if the store failed.
+    /// - [`LockError::Lost`] if the lock was lost, so another run may have overlapped. If only the
+    ///   release reveals the loss, the success is recorded anyway.
+    /// - The errors of [`acquire`](crate::DistributedLock::acquire), if the store failed. The
+    ///   success may not be recorded then, so the job may run again.
     ///
     /// # Cancel safety
     ///
@@ -175,11 +172,24 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub fn done(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
+        let recorded = self.record_success();
+        async move {
+            let mut failures = recorded.await?;
+            let error = failures.loss.take().or_else(|| failures.unrecorded.take());
+            error.map_or(Ok(()), Err)
+        }
+    }
+
+    /// Like [`done`](Self::done), but fails only if the lock is already known to be lost. The run
+    /// is then no success.
+    pub(crate) fn record_success(
+        self,
+    ) -> impl Future<Output = Result<Failures, LockError>> + Send + use<> {
         Succeeded(Some(self)).record()
     }
 
     /// Releases the lock, and leaves the period to the next caller. It first records the failure
-    /// for [`job_runs`](DistributedLock::job_runs), if the store accepts the write. It does so even
+    /// for [`job_runs`](crate::DistributedLock::job_runs), if the store accepts the write. It does so even
     /// if the lock was lost.
     ///
     /// # Cancel safety
@@ -205,7 +215,7 @@ impl PeriodGuard {
     }
 
     /// Like [`failed`](Self::failed), with a cause for the job's
-    /// [history](DistributedLock::job_history). If the lock is lost, the loss is recorded as the
+    /// [history](crate::DistributedLock::job_history). If the lock is lost, the loss is recorded as the
     /// cause instead. If the run is [cancelled](JobFailure::Cancelled), its
     /// [start](crate::OncePer::with_max_starts) is not counted.
     ///
@@ -249,7 +259,7 @@ impl PeriodGuard {
         {
             start.give_back().await;
         }
-        let (lock, period) = (&self.lock, &self.period);
+        let (lock, period) = (&self.run.lock, &self.run.period);
         if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false, Duration::ZERO).await
             && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)
         {
@@ -268,7 +278,7 @@ impl PeriodGuard {
     ) -> Result<F::Output, LockError> {
         let mut body = pin!(self.run_until_lost(body));
         poll_fn(|context| {
-            let Some(poll) = Call::begin(Arc::clone(&self.lock.store().job_polls)) else {
+            let Some(poll) = Call::begin(Arc::clone(&self.run.lock.store().job_polls)) else {
                 return Poll::Ready(Err(LockError::lost(self.key(), LossReason::ShutDown)));
             };
             let polled = body.as_mut().poll(context);
@@ -288,12 +298,7 @@ impl PeriodGuard {
             self.failed().await;
             return if has_failed { Ok(()) } else { held };
         }
-        match self.done().await {
-            Err(lost @ LockError::Lost { .. }) => return Err(lost),
-            Err(error) => telemetry::not_kept(&error),
-            Ok(()) => {}
-        }
-        Ok(())
+        self.record_success().await?.loss.take().map_or(Ok(()), Err)
     }
 
     /// Closes the leases, and returns the remaining work. The caller must start the `Success`
@@ -301,14 +306,14 @@ impl PeriodGuard {
     fn into_success(mut self) -> Result<(Success, Recorder), LockError> {
         let note = self
             .room
-            .map(|key| NoteWriter::new(&self.lock, key, JobState::Done, &self.period));
+            .map(|key| NoteWriter::new(&self.run.lock, key, JobState::Done, &self.run.period));
         let (note, lease) = (note.transpose()?, self.guard.lease());
         let lock = lease.close_for_later().map_err(|reason| {
             self.meter.end("lost");
             LockError::lost(lease.key(), reason)
         })?;
         let success = Success {
-            store: Arc::clone(lease.store()),
+            run: self.run,
             running: self
                 .running
                 .and_then(|it| it.lease().close_for_later().ok()),
@@ -321,23 +326,31 @@ impl PeriodGuard {
 }
 
 impl Succeeded {
-    async fn record(mut self) -> Result<(), LockError> {
+    async fn record(mut self) -> Result<Failures, LockError> {
         let Some(guard) = self.0.take() else {
             unreachable!("only this call and the drop take the guard");
         };
-        let key = guard.key().clone();
-        let schedule = guard.lock.context.schedule(&key)?;
-        let (success, mut recorder) = guard.into_success()?;
-        // Spawn a task, because after a `select!` the caller may neither poll nor drop this future.
-        let task = schedule
-            .runtime()
-            .spawn(boxed(schedule.spawner().task(success)));
-        recorder.end(JobOutcome::Done);
-        task.await.unwrap_or_else(|_| {
-            let error = BackendError::unknown("the task that records the success has ended");
-            Err(LockError::from_backend(&key, error))
-        })
+        let run = Arc::clone(&guard.run);
+        match record_in_task(guard).await {
+            Err(error) if !error.is_lost() => Ok(Failures::unrecorded(run, error)),
+            result => result,
+        }
     }
+}
+
+async fn record_in_task(guard: PeriodGuard) -> Result<Failures, LockError> {
+    let key = guard.key().clone();
+    let schedule = guard.run.lock.context.schedule(&key)?;
+    let (success, mut recorder) = guard.into_success()?;
+    // Spawn a task, because after a `select!` the caller may neither poll nor drop this future.
+    let task = schedule
+        .runtime()
+        .spawn(boxed(schedule.spawner().task(success)));
+    recorder.end(JobOutcome::Done);
+    task.await.map_err(|_| {
+        let error = BackendError::unknown("the task that records the success has ended");
+        LockError::from_backend(&key, error)
+    })
 }
 
 impl Drop for Succeeded {
@@ -346,12 +359,13 @@ impl Drop for Succeeded {
             return;
         };
         let lease = guard.lease();
+        let run = Arc::clone(&guard.run);
         match guard.into_success() {
             Ok((success, mut recorder)) => {
                 lease.spawner().spawn(success);
                 recorder.end(JobOutcome::Done);
             }
-            Err(error) => telemetry::not_kept(&error),
+            Err(error) => drop(Failures::unrecorded(run, error)),
         }
     }
 }

@@ -10,16 +10,17 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::meter::Meter;
-use crate::engine::client::StoreClient;
+use crate::api::lock::DistributedLock;
 use crate::engine::lease::closed::ClosedLease;
+use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::writer::NoteWriter;
 use crate::runtime::clock::Moment;
 use crate::runtime::spawner::{EndDelay, Job};
-use crate::telemetry;
+use crate::telemetry::jobs::JobLog;
 use crate::types::error::LockError;
 
 pub(crate) struct Success {
-    pub(crate) store: Arc<StoreClient>,
+    pub(crate) run: Arc<RunInfo>,
     /// `None` once the period is marked as done.
     pub(crate) note: Option<NoteWriter>,
     pub(crate) meter: Meter,
@@ -27,8 +28,53 @@ pub(crate) struct Success {
     pub(crate) lock: ClosedLease,
 }
 
+/// The job and the period of a run.
+#[derive(Debug)]
+pub(crate) struct RunInfo {
+    /// A name of the job that the log may show.
+    pub(crate) name: Option<String>,
+    pub(crate) lock: DistributedLock,
+    pub(crate) period: Period,
+}
+
+/// The failures of a [`Success`]. Those that no caller takes out are reported when this value is
+/// dropped, so they are not lost with a dropped future.
+pub(crate) struct Failures {
+    run: Arc<RunInfo>,
+    /// Why the success is not recorded.
+    pub(crate) unrecorded: Option<LockError>,
+    /// The loss that the release has revealed.
+    pub(crate) loss: Option<LockError>,
+}
+
+impl Failures {
+    /// For a [`Success`] that could not run to its end.
+    pub(crate) const fn unrecorded(run: Arc<RunInfo>, error: LockError) -> Self {
+        Self {
+            run,
+            unrecorded: Some(error),
+            loss: None,
+        }
+    }
+}
+
+impl Drop for Failures {
+    fn drop(&mut self) {
+        let log = JobLog {
+            name: self.run.name.as_deref(),
+            keys: self.run.lock.keys_in_logs(),
+        };
+        if let Some(error) = &self.unrecorded {
+            log.not_recorded(&self.run.period.to_string(), error);
+        }
+        if let Some(error) = &self.loss {
+            log.finished_without_lock(&self.run.period.to_string(), error);
+        }
+    }
+}
+
 impl Job for Success {
-    type Output = Result<(), LockError>;
+    type Output = Failures;
 
     async fn run(&mut self, delay: Option<EndDelay>) -> Self::Output {
         let recorded = match &mut self.note {
@@ -43,21 +89,21 @@ impl Job for Success {
         });
         // Release the `running` marker before the lock, so that the next holder can acquire it.
         if let Some(running) = &self.running {
-            running.release().await;
+            let _ = running.release().await;
         }
-        let loss = self
-            .lock
-            .release()
-            .await
-            .and_then(|released| released.loss());
-        // After the end of a runtime, this may be a retried release, which does not prove a loss.
-        if let (Some(reason), None) = (loss, delay) {
-            telemetry::jobs::ended_without_lock(reason);
+        let released = self.lock.release().await;
+        let store = self.run.lock.store();
+        if recorded.is_err() && store.is_closed() {
+            store.unrecorded_jobs.fetch_add(1, Ordering::SeqCst);
         }
-        if recorded.is_err() && self.store.is_closed() {
-            self.store.unrecorded_jobs.fetch_add(1, Ordering::SeqCst);
+        Failures {
+            run: Arc::clone(&self.run),
+            unrecorded: recorded.err(),
+            // After the end of a runtime, this may be a retried release, which proves no loss.
+            loss: released
+                .err()
+                .filter(|error| error.is_lost() && delay.is_none()),
         }
-        recorded
     }
 }
 

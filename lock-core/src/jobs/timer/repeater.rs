@@ -209,12 +209,10 @@ impl Repeater {
                 Box::pin(run.guard.failed_with(cause)).await;
                 (cause, text)
             }
-            Ok(()) => match select(Box::pin(run.guard.done()), out_of_time).await {
-                Either::Left((Err(LockError::Lost { .. }), _)) => {
-                    (JobFailure::Lost, LOST.to_owned())
-                }
-                Either::Left((Err(error), _)) => {
-                    telemetry::not_kept(&error);
+            Ok(()) => match select(Box::pin(run.guard.record_success()), out_of_time).await {
+                Either::Left((Err(_), _)) => (JobFailure::Lost, LOST.to_owned()),
+                // Dropping the failures reports them.
+                Either::Left((Ok(failures), _)) if failures.unrecorded.is_some() => {
                     self.unsettled.add_success(&self.job, period, run.drained);
                     return self.set_done();
                 }

@@ -107,7 +107,7 @@ async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
     };
     let lease = guard.lease();
     let success = Success {
-        store: Arc::clone(lease.store()),
+        run: job.run_info(period.clone()),
         note: Some(NoteWriter::new(&job.lock, key, JobState::Done, period).ok()?),
         meter: Meter::new(None),
         running: None,
@@ -117,5 +117,8 @@ async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
         .spawner()
         .runtime()
         .spawn(boxed(lease.spawner().task(success)));
-    task.await.ok()?.ok()
+    let mut failures = task.await.ok()?;
+    // No work has run under this lock, and the first failure was reported.
+    failures.loss = None;
+    failures.unrecorded.take().is_none().then_some(())
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use lock_core::{LockBackend, LockGuard, Locks, Quorum, Released};
+use lock_core::{LockBackend, LockGuard, Locks, Quorum};
 use tokio::time::timeout;
 
 use super::clients::in_virtual_time;
@@ -28,7 +28,7 @@ async fn after_a_dropped_call(fault: Fault) -> (Arc<World>, Locks, LockGuard) {
 fn a_release_gets_its_answer_over_the_slow_connection() {
     in_virtual_time(0, async {
         let (_, _, guard) = after_a_dropped_call(SlowCommits(0.8)).await;
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     });
 }
 
@@ -82,7 +82,7 @@ fn a_release_leaves_the_dead_connection_of_one_member_of_a_quorum() {
                 timeout(secs(0.6), store.renew(&[])).await.unwrap_err();
             }
             assert!(world.end_of(&key).is_some());
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
             world.until(world.now() + 3.0).await;
             assert_eq!(world.end_of(&key), None, "{dropped_calls} dropped calls");
         });

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use super::{held, options, take};
 use crate::common::*;
-use lock_core::{GuardPolicy, LockError, LockGuard, LossReason, Moment, Released, RenewalPolicy};
+use lock_core::{GuardPolicy, LockError, LockGuard, LossReason, Moment, RenewalPolicy};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::{LocalSet, block_in_place, spawn_blocking};
@@ -73,7 +73,7 @@ async fn release_works_under_every_policy() {
     let backend = Scripted::honest();
     let lock = lock(&backend).with_guard(GuardPolicy::LeaveToExpire);
     let guard = lock.acquire().await.unwrap();
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(is_free(&backend));
     // Even if its future is dropped before the first poll.
     drop(lock.acquire().await.unwrap().release());

@@ -6,8 +6,9 @@ use super::{
     INTERVAL, MS, OP, SECOND, SLACK, TTL, assert_lost, assert_safe, brief, by_hand, cut,
     entry_left, hold, lost_at_the_deadline, options, refused, renewals, watch,
 };
+use crate::common::loss_of;
 use lock_core::{
-    BackendError, LockError, Locks, LossReason, Moment, Ownership, Released, RenewalPolicy, suspend,
+    BackendError, LockError, Locks, LossReason, Moment, Ownership, RenewalPolicy, suspend,
 };
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::runtime::Handle;
@@ -349,7 +350,7 @@ async fn a_takeover_is_noticed_at_the_next_renewal() {
     let count = renewals(&backend);
     sleep(10 * SECOND).await;
     assert_eq!(renewals(&backend), count, "renewed after it was lost");
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert_eq!(loss_of(guard.release().await), LossReason::Taken);
     assert_eq!(backend.entries()["k"].owner, thief);
     assert!(entry_left(&backend, "k") > 48 * SECOND);
 }
@@ -400,7 +401,7 @@ async fn an_evicted_entry_is_a_loss_and_is_not_created_again() {
     let calls = backend.calls().len();
     sleep(4 * TTL).await;
     assert!(backend.entries().is_empty());
-    assert_eq!(guard.release().await.unwrap(), Released::Expired);
+    assert_eq!(loss_of(guard.release().await), LossReason::Absent);
     assert_eq!(
         backend.calls().len(),
         calls,
@@ -455,7 +456,7 @@ async fn a_new_guard_is_renewed_whatever_the_old_one_does() {
             assert!(new.is_held());
         })
         .await;
-        assert_eq!(new.release().await.unwrap(), Released::Released);
+        new.release().await.unwrap();
     }
 }
 
@@ -480,11 +481,11 @@ async fn release_after_a_loss_reports_the_state_of_the_lock() {
         sleep(TTL).await;
         let stolen = thief.map(|ttl| backend.steal("k", ttl));
         let right = if thief.is_some() {
-            Released::TakenOver
+            LossReason::Taken
         } else {
-            Released::Expired
+            LossReason::Absent
         };
-        assert_eq!(guard.release().await.unwrap(), right);
+        assert_eq!(loss_of(guard.release().await), right);
         let owner = backend.entries().remove("k").map(|one| one.owner);
         assert_eq!(owner, stolen);
     }

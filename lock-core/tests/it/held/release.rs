@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use super::held;
 use crate::common::*;
-use lock_core::{
-    BackendError, Capabilities, LockError, LossReason, MAX_TTL, Released, RenewalPolicy,
-};
+use lock_core::{BackendError, Capabilities, LockError, LossReason, MAX_TTL, RenewalPolicy};
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::time::sleep;
 
@@ -17,16 +15,16 @@ async fn release_reports_the_state_of_the_lock() {
     let backend = Scripted::honest();
     let leaks = LeakCheck::start();
     let released = held(&backend).await.release().await;
-    assert_eq!(released.unwrap(), Released::Released);
+    released.unwrap();
     assert!(is_free(&backend));
 
     let guard = held(&backend).await;
     backend.evict("k");
-    assert_eq!(guard.release().await.unwrap(), Released::Expired);
+    assert_eq!(loss_of(guard.release().await), LossReason::Absent);
 
     let guard = held(&backend).await;
     backend.steal("k", SECOND);
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert_eq!(loss_of(guard.release().await), LossReason::Taken);
     assert!(!is_free(&backend), "the later holder is left alone");
     sleep(SECOND).await;
     assert_quiet(&backend, &leaks, MS).await;
@@ -35,7 +33,7 @@ async fn release_reports_the_state_of_the_lock() {
 
 #[tokio::test(start_paused = true)]
 async fn release_after_a_loss_asks_the_store_only_if_necessary() {
-    for (is_stolen, expected) in [(false, Released::Expired), (true, Released::TakenOver)] {
+    for (is_stolen, expected) in [(false, LossReason::Absent), (true, LossReason::Taken)] {
         let backend = Scripted::honest();
         let guard = held(&backend).await;
         backend.evict("k");
@@ -43,7 +41,7 @@ async fn release_after_a_loss_asks_the_store_only_if_necessary() {
             backend.steal("k", MAX_TTL);
         }
         guard.lost().await;
-        assert_eq!(guard.release().await.unwrap(), expected);
+        assert_eq!(loss_of(guard.release().await), expected);
         assert!(backend.calls_of(Op::Release).is_empty(), "it is known");
     }
     // The store is asked if only the clock says that the lock is lost.
@@ -52,11 +50,11 @@ async fn release_after_a_loss_asks_the_store_only_if_necessary() {
     let guard = lock.acquire().await.unwrap();
     assert_eq!(guard.lost().await, LossReason::Unconfirmed);
     assert!(!is_free(&backend), "the drift is not over");
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(is_free(&backend));
     let guard = lock.acquire().await.unwrap();
     sleep(TTL).await;
-    assert_eq!(guard.release().await.unwrap(), Released::Expired);
+    assert_eq!(loss_of(guard.release().await), LossReason::Absent);
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,7 +62,7 @@ async fn a_resent_release_without_an_entry_counts_as_released() {
     let capabilities = Scripted::honest().with_capabilities(Capabilities::new().with_resends(true));
     let guard = held(&capabilities).await;
     capabilities.evict("k");
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -83,12 +81,12 @@ async fn a_stale_guard_does_not_affect_a_later_holder() {
             drop(stale);
             sleep(CLEAN).await;
         } else {
-            assert_eq!(stale.release().await.unwrap(), Released::TakenOver);
+            assert_eq!(loss_of(stale.release().await), LossReason::Taken);
         }
         let after = backend.entries()["k"].clone();
         assert_eq!(after.owner, before.owner);
         assert!(after.remaining + CLEAN + SLACK > before.remaining);
-        assert_eq!(later.release().await.unwrap(), Released::Released);
+        later.release().await.unwrap();
     }
 }
 
@@ -240,7 +238,7 @@ async fn a_release_does_not_wait_for_a_renewal_in_flight() {
     backend.on(Op::Renew).always(Effect::Ask);
     let renewal = backend.next_call().await;
     let (answer, took) = timed(guard.release()).await;
-    assert_eq!(answer.unwrap(), Released::Released);
+    answer.unwrap();
     assert!(took < SLACK, "{took:?}");
     renewal.reply_honestly().await;
     sleep(HOUR).await;

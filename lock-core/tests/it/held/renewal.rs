@@ -8,7 +8,7 @@ use super::{
     options, refused, renewals, watch,
 };
 use lock_core::{
-    BackendError, LockBackend, Locks, LossReason, Moment, Ownership, Released, Renew, RenewalPolicy,
+    BackendError, LockBackend, Locks, LossReason, Moment, Ownership, Renew, RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::time::{sleep, timeout};
@@ -54,7 +54,7 @@ async fn a_held_lock_is_renewed_three_times_per_ttl() {
                 .iter()
                 .all(|one| one.how == Some(Renew::AtLeast) && one.ttl == Some(ttl))
         );
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
 }
 
@@ -240,7 +240,8 @@ async fn a_thousand_locks_lost_leave_no_task() {
         }
         guard.lost().await;
         backend.on(Op::Renew).clear();
-        guard.release().await.unwrap();
+        // After failed renewals, the store still has the entry.
+        assert_eq!(guard.release().await.is_ok(), n % 3 == 2);
     }
     leaks.assert_none(TTL).await;
 }
@@ -334,12 +335,12 @@ async fn a_release_does_not_wait_for_a_renewal() {
         let call = backend.next_call().await;
         let start = Moment::now();
         if late {
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
             assert!(start.elapsed() < SLACK, "waited for the renewal");
             call.reply_honestly().await;
         } else {
             call.apply().await;
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
             call.reply_ownership([Ownership::Held]);
         }
         sleep(4 * TTL).await;

@@ -258,13 +258,12 @@ async fn a_lost_lock_is_not_handed_off() {
             sleep(SECOND).await;
             assert!(!waiting.is_finished());
         }
-        let released = guard.release().await.unwrap();
         assert_eq!(
-            released,
+            loss_of(guard.release().await),
             if stolen {
-                Released::TakenOver
+                LossReason::Taken
             } else {
-                Released::Expired
+                LossReason::Absent
             }
         );
         let guard = timeout(2 * TTL, waiting).await.unwrap().unwrap().unwrap();

@@ -12,7 +12,7 @@ fn lingering(backend: &Scripted) -> DistributedLock {
 async fn linger(backend: &Scripted, lock: &DistributedLock) -> u64 {
     let guard = contended(backend, lock).await;
     let (last, loss) = (token(&guard), guard.loss());
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert!(!is_free(backend) && !loss.is_held());
     last
 }
@@ -260,7 +260,7 @@ async fn a_lost_lease_does_not_linger() {
     let guard = contended(&backend, &lock).await;
     backend.steal("k", HOUR);
     guard.lost().await;
-    assert_eq!(guard.release().await.unwrap(), Released::TakenOver);
+    assert_eq!(loss_of(guard.release().await), LossReason::Taken);
     assert!(lock.try_acquire().await.unwrap_err().is_busy());
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use crate::common::*;
 use lock_core::{
     BackendError, Capabilities, DistributedLock, Fence, GuardPolicy, LocalHandoff, LockBackend,
-    LockError, LockGuard, LockOptions, Locks, LossReason, Moment, Released, RenewalPolicy,
+    LockError, LockGuard, LockOptions, Locks, LossReason, Moment, RenewalPolicy,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::Builder;

@@ -60,7 +60,7 @@ async fn a_pinned_guard_gives_no_ticket_and_stays_held() {
     let (guard, error) = guard.into_ticket().await.unwrap_err();
     assert_unsupported(&error);
     sleep(3 * TTL).await;
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]

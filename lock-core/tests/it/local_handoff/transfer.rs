@@ -16,7 +16,7 @@ async fn a_handoff_needs_no_round_trip_and_raises_the_fencing_token() {
         for waiting in waiting {
             fence.admit(newest).unwrap();
             match dropped {
-                false => assert_eq!(guard.release().await.unwrap(), Released::Released),
+                false => guard.release().await.unwrap(),
                 true => drop(guard),
             }
             guard = granted(waiting).await;
@@ -338,10 +338,7 @@ fn the_next_holder_runs_before_release_returns() {
     let guard = runtime.block_on(async { with_spare_tokens(&lock).await });
     let receiving = runtime.block_on(waiters(&lock, 1)).remove(0);
     // The runtime stops after that.
-    assert_eq!(
-        runtime.block_on(guard.release()).unwrap(),
-        Released::Released
-    );
+    runtime.block_on(guard.release()).unwrap();
     assert!(receiving.is_finished());
     drop(runtime);
 }

@@ -90,7 +90,7 @@ async fn a_failed_renewal_leads_to_a_new_grant() {
             backend.on(Op::Renew).next(effect.clone());
         }
         let owner = backend.entries()["k"].owner.clone();
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         let (guard, took) = timed(receiving).await;
         assert!(took < 2 * OP + SLACK, "{effects:?}: {took:?}");
         let guard = guard.unwrap().unwrap();
@@ -186,11 +186,7 @@ async fn a_lease_that_was_lost_unnoticed_leads_to_a_normal_wait() {
                 None
             }
         };
-        assert_eq!(
-            guard.release().await.unwrap(),
-            Released::Released,
-            "as far as it knew"
-        );
+        guard.release().await.expect("it knows of no loss");
         if thief.is_some() {
             sleep(5 * SECOND).await;
             assert!(!receiving.is_finished());

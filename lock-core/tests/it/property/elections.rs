@@ -152,7 +152,10 @@ impl Candidate {
             if !campaign.is_finished() {
                 return;
             }
-            campaign.await.unwrap().unwrap();
+            // A resignation can reveal that the store has forgotten the lock.
+            if let Err(error) = campaign.await.unwrap() {
+                assert!(error.is_lost(), "{error}");
+            }
         }
         let (election, terms) = (self.election.clone(), Arc::clone(terms));
         let resign = Arc::clone(&self.resign);

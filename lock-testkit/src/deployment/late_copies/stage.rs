@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use lock_core::backend::UNLIMITED;
-use lock_core::{DistributedLock, LockBackend as _, LockError, LockGuard, Locks, Released};
+use lock_core::{DistributedLock, LockBackend as _, LockError, LockGuard, Locks};
 use tokio::time::{sleep, timeout};
 
-use crate::cases::steps::{BOUND, SECOND, eventually_within, hold, with_all};
+use crate::cases::steps::{BOUND, SECOND, eventually_within, hold, loss_of, with_all};
 use crate::deployment::Servers;
 use crate::deployment::servers::Network;
 use crate::deployment::steps::*;
@@ -146,12 +146,8 @@ impl Stage {
         let other = self.theirs.lock(guard.key().name()).try_acquire().await;
         let is_busy = other.as_ref().is_err_and(LockError::is_busy);
         assert!(is_busy, "a held lock is not busy: {other:?}");
-        let released = guard.release().await.expect("a release gets a response");
-        assert_eq!(
-            released,
-            Released::Released,
-            "the holder has lost its entry"
-        );
+        let loss = loss_of(guard.release().await);
+        assert_eq!(loss, None, "the holder has lost its entry");
     }
 }
 

@@ -73,7 +73,7 @@ exclusion::of_many_concurrent_attempts_one_is_granted | ChecksThenSets | of 16 c
 exclusion::small_histories_are_linearizable | InspectsAReplica | the responses are not linearizable
 exclusion::two_holds_never_overlap | ChecksThenSets | two holds at a time
 expiry::a_dropped_attempt_leaves_no_entry_without_a_ttl | SetsThenExpires | did not happen within 10s: the entry of a dropped attempt expires
-expiry::a_holder_that_was_frozen_leaves_the_next_one_alone | DeletesWithoutComparing | Ok(Released)
+expiry::a_holder_that_was_frozen_leaves_the_next_one_alone | DeletesWithoutComparing | the release returned Ok(())
 expiry::a_lock_whose_holder_is_gone_comes_free_after_its_ttl | EndsEarly | the lock became free before the ttl was over
 expiry::a_ttl_counts_from_the_attempt_that_was_granted | TtlCountsFromTheFirstAttempt | but its guard lasts
 expiry::an_entry_ends_by_itself | NeverEnds | did not happen within 10s: the entry expires
@@ -175,7 +175,7 @@ outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLost
 outages::a_request_that_is_reported_as_not_applied_was_not_applied | ReportsLostReleasesAsNotApplied | is held and was granted again
 outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsAgainWhenCut | an attempt was retried without `Capabilities::resends`
 outages::a_request_is_not_repeated_after_its_connection_was_cut | SendsWhatItReportedAsNotApplied | an attempt was applied, and its error says that it was not: not connected
-ownership::a_guard_may_go_to_other_tasks_and_threads | OwnedByTheTask | left: Some(TakenOver) & right: Some(Released)
+ownership::a_guard_may_go_to_other_tasks_and_threads | OwnedByTheTask | the release succeeds: Lost
 ownership::a_late_release_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Held & right: Taken
 ownership::a_late_release_leaves_the_next_holder_alone | RemembersEndedEntries | left: Taken & right: Absent
 ownership::a_release_frees_the_key | KeepsTheEntryOnRelease | assertion failed: is_free(&a, &key).await
@@ -185,10 +185,10 @@ ownership::releasing_twice_is_harmless | DeletesWithoutComparing | left: Held & 
 ownership::the_whole_owner_is_compared | ComparesTheTokenOnly | left: Held & right: Taken
 past_loss::run_reports_a_loss_after_other_holders_came_and_went | DoubtsLateReleases | the lock was lost, and `run` returned Ok(())
 release::a_grant_with_too_little_validity_is_released | OwnedByTheTask | the late grant is released
-release::a_release_reports_that_the_entry_was_lost | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
+release::a_release_reports_that_the_entry_was_lost | DeletesWithoutComparing | left: None & right: Some(Taken)
 release::a_release_frees_the_lock_and_says_so | KeepsTheEntryOnRelease | a lock that was released is free: Busy
 release::a_release_that_is_sent_again_leaves_the_next_holder_alone | DeletesWithoutComparing | should be held and is free
-release::a_stale_guard_leaves_the_next_holder_alone | DeletesWithoutComparing | left: Some(Released) & right: Some(TakenOver)
+release::a_stale_guard_leaves_the_next_holder_alone | DeletesWithoutComparing | left: None & right: Some(Taken)
 renewal::a_guard_is_prolonged_and_shortened_and_never_free | RenewsByReleasingAndTakingAgain | is held and was granted again
 renewal::a_held_lock_is_renewed_for_as_long_as_it_is_held | RenewsNothing | but its guard lasts
 renewal::a_lock_stays_held_while_its_holder_computes | NeedsItsRuntime | was lost while its holder computed

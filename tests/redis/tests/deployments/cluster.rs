@@ -231,9 +231,8 @@ async fn locks_on_other_nodes_are_renewed_while_one_node_does_not_answer() {
             backend.inspect(&key).await.is_ok()
         })
         .await;
-        match guard.release().await {
-            Ok(released) => assert_eq!(released, Released::Released),
-            Err(error) => assert!(is_unknown(&error), "{error}"),
+        if let Err(error) = guard.release().await {
+            assert!(is_unknown(&error), "{error}");
         }
     }
 }
@@ -266,7 +265,7 @@ async fn a_cluster_works_without_the_only_seed_node() {
     }
     join_all(held.iter().map(is_renewed)).await;
     for guard in held {
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
 }
 

@@ -144,7 +144,7 @@ mod on_a_cluster {
             join_all(guards.iter().map(is_renewed)).await;
         }
         for guard in guards {
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
         }
         for node in &cluster.nodes {
             assert_eq!(entries(node), Vec::<String>::new());

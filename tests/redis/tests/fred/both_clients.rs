@@ -30,7 +30,7 @@ async fn a_release_of_one_wakes_the_waiters_of_the_other() {
     for (holder, other) in both_ways(&server).await {
         let guard = holder.lock("k").acquire().await.unwrap();
         let waiting = wait_for_wakeup(&server, other.lock("k")).await;
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         is_served(waiting).await;
     }
 }
@@ -82,7 +82,7 @@ async fn a_ticket_of_one_is_resumed_by_the_other_once() {
         assert!(token(&guard) > first);
         let error = here.resume(&ticket).await.unwrap_err();
         assert!(matches!(error, LockError::Lost { .. }), "{error}");
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
 }
 
@@ -104,7 +104,7 @@ async fn waiters_of_both_clients_hold_the_lock_one_at_a_time() {
                         tokio::time::sleep(MS).await;
                         assert!(guard.is_held());
                         server.cli(&["SET", "counter", &(count + 1).to_string()]);
-                        assert_eq!(guard.release().await.unwrap(), Released::Released);
+                        guard.release().await.unwrap();
                     }
                 });
             }
@@ -125,13 +125,13 @@ async fn both_clients_hold_a_lock_together() {
         let error = one.lock("k").try_acquire().await.unwrap_err();
         assert_eq!(error.holder().unwrap().others, 1);
         for reader in readers {
-            assert_eq!(reader.release().await.unwrap(), Released::Released);
+            reader.release().await.unwrap();
         }
         let (two, three) = (one.lock("k").at_most(2), other.lock("k").at_most(3));
         let permits = [two.acquire().await, three.acquire().await].map(Result::unwrap);
         assert!(three.try_acquire().await.unwrap_err().is_busy());
         for permit in permits {
-            assert_eq!(permit.release().await.unwrap(), Released::Released);
+            permit.release().await.unwrap();
         }
     }
 }

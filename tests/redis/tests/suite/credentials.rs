@@ -123,7 +123,7 @@ async fn scripts_need_no_right_to_load_them_and_eval_only_once() {
         let guard = lock.try_acquire().await.unwrap();
         assert!(lock.status().await.unwrap().is_some());
         guard.extend(SECOND).await.unwrap();
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         lock
     };
     use_without("script").await;

@@ -73,6 +73,12 @@ async fn an_evicted_lock_is_lost_at_its_next_renewal() {
     })
     .await;
     assert_eq!(soon("the loss", guard.lost()).await, LossReason::Absent);
-    assert_eq!(guard.release().await.unwrap(), Released::Expired);
+    assert!(matches!(
+        guard.release().await,
+        Err(LockError::Lost {
+            reason: LossReason::Absent,
+            ..
+        })
+    ));
     assert!(!exists(&server, "k"));
 }

@@ -109,9 +109,9 @@ pub async fn a_hundred_waiters_do_not_delay_releases(
     all_wait().await;
     for guard in guards {
         let released = soon("a release", guard.unwrap().release()).await;
-        assert_eq!(released.unwrap(), Released::Released);
+        released.unwrap();
     }
     for released in soon("all are served", waiters.join_all()).await {
-        assert_eq!(released.unwrap(), Released::Released);
+        released.unwrap();
     }
 }

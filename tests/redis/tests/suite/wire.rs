@@ -41,7 +41,7 @@ async fn a_holder_trusts_a_longer_entry_only_for_its_ttl() {
     is_renewed(&guard).await;
     assert!(guard.remaining() <= LASTING, "{:?}", guard.remaining());
     // The next holder does not wait for an hour.
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     works(&lock).await;
 }
 

@@ -75,6 +75,6 @@ pub async fn a_waiter_gets_its_turn([first, second]: [Backend; 2]) {
     let guard = first.with_options(lasting()).acquire().await.unwrap();
     let waiting = start_waiter(second.with_options(lasting()));
     sleep(100 * MS).await;
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     is_served(waiting).await;
 }

@@ -112,7 +112,7 @@ pub fn works_beside_a_runtime_that_is_not_polled(connect: impl AsyncFnOnce() -> 
             let guard = guard.acquire().await.unwrap();
             let waiting = start_waiter(other.lock(&name).with_options(options.clone()));
             sleep(100 * MS).await;
-            assert_eq!(guard.release().await.unwrap(), Released::Released);
+            guard.release().await.unwrap();
             is_served(waiting).await;
         }
     });

@@ -41,7 +41,7 @@ impl Task {
         holds.into_iter().for_each(Belief::released);
         match plan.ending {
             Ending::Drop => drop(all),
-            _ => drop(all.release().await?),
+            _ => all.release().await?,
         }
         if self.broken == Some(Broken::Set) {
             self.believe_for_too_long(&plan.key);

@@ -60,7 +60,7 @@ impl Task {
         }
         hold.released();
         match plan.ending {
-            Ending::Release | Ending::With => drop(guard.release().await?),
+            Ending::Release | Ending::With => guard.release().await?,
             Ending::Drop => drop(guard),
             Ending::LeaveToExpire => guard.leave_to_expire(),
             Ending::HandOver => self.hand_over(plan, guard).await?,
@@ -80,7 +80,7 @@ impl Task {
         hold.renewed(&guard);
         hold.released();
         self.count("handed over");
-        guard.release().await.map(drop)
+        guard.release().await
     }
 
     /// Keeps the lock, and records the rest of the period as a hold: nobody else may get the lock.

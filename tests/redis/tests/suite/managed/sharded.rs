@@ -131,7 +131,7 @@ async fn locks_on_several_servers_stay_held() {
     shards.server_of(key).cli(&["DEL", key]);
     assert_eq!(soon("the loss", lost.lost()).await, LossReason::Absent);
     for guard in guards {
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
     }
     for server in &shards.servers {
         assert_eq!(entries(server), Vec::<String>::new());
@@ -154,7 +154,7 @@ async fn locks_that_are_taken_at_once_are_on_their_servers() {
         }
         let released = join_all(guards.into_iter().map(|guard| guard.unwrap().release())).await;
         for released in released {
-            assert_eq!(released.unwrap(), Released::Released);
+            released.unwrap();
         }
     }
 }

@@ -165,7 +165,7 @@ impl Field {
         assert_eq!(self.server.cli(&["GET", &self.key]), value, "{}", self.key);
         assert!(next.is_held(), "{}", self.key);
         assert_deadline_is_before_expiry(&self.server, &next);
-        assert_eq!(next.release().await.unwrap(), Released::Released);
+        next.release().await.unwrap();
         // The client that had the fault works as before.
         release_and_wait(&self.server, self.taken().await).await;
     }
@@ -253,7 +253,7 @@ impl Field {
         }
         self.check(&result.map(drop), &[self.fault.outcome()]);
         self.has_the_lock_alone(&guard).await;
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         met
     }
 
@@ -264,7 +264,7 @@ impl Field {
         met.reach(1).await;
         self.has_the_lock_alone(&guard).await;
         assert!(!waiting.is_finished(), "{}", self.key);
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         let next = soon(&self.key, waiting).await.unwrap().unwrap();
         self.has_the_lock_alone(&next).await;
         release_and_wait(&self.server, next).await;

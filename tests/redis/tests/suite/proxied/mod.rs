@@ -46,9 +46,8 @@ fn unanswered() -> LockOptions {
 /// Releases the lock. An impatient client may not get the response.
 async fn release_and_wait(server: &RedisServer, guard: LockGuard) {
     let key = guard.key().as_str().to_owned();
-    match guard.release().await {
-        Ok(released) => assert_eq!(released, Released::Released, "{key}"),
-        Err(error) => assert!(is_unknown(&error), "{error}"),
+    if let Err(error) = guard.release().await {
+        assert!(is_unknown(&error), "{key}: {error}");
     }
     wait_until_released(server, &key).await;
 }
@@ -72,7 +71,7 @@ async fn the_proxy_knows_our_scripts() {
     guard.extend(SECOND).await.unwrap();
     guard.renew_for(2 * SECOND).await.unwrap();
     lock.status().await.unwrap();
-    assert_eq!(guard.release().await.unwrap(), Released::Released);
+    guard.release().await.unwrap();
     assert_eq!(counts.map(|count| count.count()), [1, 2, 1]);
     assert_eq!(inspections.count(), 1);
 }

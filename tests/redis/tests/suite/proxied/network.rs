@@ -64,10 +64,10 @@ async fn everything_works_byte_by_byte() {
         let waiting = start_waiter(lock);
         eventually("the waiter has subscribed", async || channels(&server) > 0).await;
         let before = token(&guard);
-        assert_eq!(guard.release().await.unwrap(), Released::Released);
+        guard.release().await.unwrap();
         let next = soon("the waiter's turn", waiting).await.unwrap().unwrap();
         assert!(token(&next) > before);
-        assert_eq!(next.release().await.unwrap(), Released::Released);
+        next.release().await.unwrap();
     }
 }
 
@@ -117,7 +117,7 @@ async fn calls_work_if_the_script_cache_is_flushed_between_two_commands() {
     let ((), status) = tokio::join!(flush_twice(), lock.status());
     assert!(status.unwrap().is_some());
     let ((), released) = tokio::join!(flush_twice(), guard.release());
-    assert_eq!(released.unwrap(), Released::Released);
+    released.unwrap();
 }
 
 #[tokio::test]
@@ -168,7 +168,7 @@ async fn a_hundred_waiters_wait_for_a_server_that_is_down_with_few_requests() {
     assert!(tried <= most, "{tried} connections of {most}");
     server.restart_empty();
     let served = soon("all are served", waiting.join_all()).await;
-    assert_eq!(served, [Released::Released; 100]);
+    assert_eq!(served.len(), 100);
     assert_eq!(entries(&server), Vec::<String>::new());
 }
 

@@ -75,10 +75,9 @@ async fn is_of_unknown_outcome(
     }
     assert!(guard.is_held(), "{reply:?}: {:?}", guard.check());
     odd(release_of_holder(server, &key));
-    match guard.release().await {
-        // The client library has ended the connection, so the release was sent again.
-        Ok(released) => assert_eq!(released, Released::Released),
-        Err(error) => assert!(is_unknown(&error), "{reply:?}: {error}"),
+    // If the client library has ended the connection, the release is sent again, and succeeds.
+    if let Err(error) = guard.release().await {
+        assert!(is_unknown(&error), "{reply:?}: {error}");
     }
     // Otherwise, the release is done again in the background.
     wait_until_released(server, &key).await;
