@@ -134,6 +134,22 @@ async fn a_spawned_job_prints_a_loss_that_its_release_reveals_and_goes_on() {
     assert_eq!((runs.try_iter().count(), handle.has_ended()), (2, false));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_stopped_run_that_returns_ok_is_printed() {
+    if let Some(child) = child() {
+        let line = "warning: a run of a job was stopped, so its Ok is not a success";
+        return assert_begin_with(&lines_of(child), &[line]);
+    }
+    for returns_ok in [false, true] {
+        let job = daily(&MemoryBackend::new()).await;
+        let body = async |guard: &PeriodGuard| {
+            let error = guard.stopped().await;
+            if returns_ok { Ok(()) } else { Err(error) }
+        };
+        job.repeat(sleep(MINUTE), body).await.unwrap();
+    }
+}
+
 #[tokio::test]
 async fn a_full_standard_error_does_not_block_the_runtime() {
     if let Some(mut child) = child() {

@@ -98,6 +98,18 @@ impl<'a> JobLog<'a> {
         report.send();
     }
 
+    /// The body has seen the stop signal, and has returned `Ok`. It may have finished its work.
+    pub(crate) fn stopped_despite_ok(self, period: &str) {
+        let message = "a run of a job was stopped, so its Ok is not a success";
+        let advice = "return the error of the stop signal, or ignore the signal to finish the run";
+        let report = Report {
+            period: Some(period),
+            reason: Some(advice.to_owned()),
+            ..self.report(Severity::MissedWork, message, None)
+        };
+        report.send();
+    }
+
     /// The job has used all its starts in `period`, counted across all machines.
     pub(crate) fn out_of_starts(self, period: &str, limit: u32) {
         let message = "a job has reached its limit of starts, and waits for the next period";

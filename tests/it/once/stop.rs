@@ -1,8 +1,10 @@
 //! The stop signal for the body of a job.
 
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use fencelock::{JobFailure, JobHandle, JobOutcome, PeriodGuard};
+use futures_util::FutureExt as _;
 
 use super::max_starts::{count, history};
 use super::repeat::{MINUTE, into_next, job};
@@ -48,12 +50,74 @@ async fn any_error_after_the_signal_cancels_the_run_and_gives_its_start_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn ok_is_a_success_and_a_panic_is_a_failure_also_after_the_signal() {
-    let succeeds = async |guard: &PeriodGuard| {
+async fn ok_is_a_success_only_if_the_body_has_not_seen_the_signal() {
+    let sees = async |guard: &PeriodGuard| {
         guard.stopped().await;
         Ok(())
     };
-    assert_eq!(stop(succeeds).await, (JobOutcome::Done, 1));
+    assert_eq!(stop(sees).await, (CANCELLED, 0));
+    let looks_too_early = async |guard: &PeriodGuard| {
+        assert!(guard.check_stop().is_ok() && timeout(SECOND, guard.stopped()).await.is_err());
+        sleep(2 * MINUTE).await;
+        Ok(())
+    };
+    assert_eq!(stop(looks_too_early).await, (JobOutcome::Done, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_finishes_once_while_its_replicas_are_stopped_halfway_and_replaced() {
+    into_next(Per::Day, SECOND).await;
+    let store = crate::store();
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let finished = Arc::new(AtomicU32::new(0));
+    let replica = |number: usize| {
+        let (started, finished) = (started.clone(), Arc::clone(&finished));
+        daily(&store).spawn(async move |guard| {
+            started.send(number).unwrap();
+            tokio::select! {
+                () = sleep(10 * MINUTE) => drop(finished.fetch_add(1, SeqCst)),
+                _ = guard.stopped() => {}
+            }
+            Ok::<_, LockError>(())
+        })
+    };
+    let mut replicas = [0, 1, 2].map(replica);
+    for _ in 0..3 {
+        let start = timeout(HOUR, starts.recv()).await;
+        let running = start.expect("another replica takes over").unwrap();
+        sleep(5 * MINUTE).await;
+        replicas[running].stop();
+        replicas[running].ended().await.unwrap();
+        replicas[running] = replica(running);
+    }
+    sleep(10 * HOUR).await;
+    assert_eq!((finished.load(SeqCst), starts.len()), (1, 1));
+    assert_eq!(latest(&store).await, JobOutcome::Done);
+}
+
+/// Only a shutdown on another thread can reach the body of a single call before it is dropped.
+#[tokio::test(start_paused = true)]
+async fn a_single_call_whose_body_has_seen_a_shutdown_is_no_success() {
+    into_next(Per::Day, SECOND).await;
+    let store = crate::store();
+    let locks = Locks::new(store.client());
+    let mut shutdown = Box::pin(locks.shutdown());
+    let daily_job = job(&locks, Per::Day);
+    let call = daily_job.run(async |guard| {
+        assert!(shutdown.as_mut().now_or_never().is_none());
+        guard.check_stop().unwrap_err();
+        Ok::<_, LockError>(())
+    });
+    let result = call.await;
+    assert!(
+        matches!(result, Err(LockError::Stopped { .. })),
+        "{result:?}"
+    );
+    assert!(runs(daily(&store)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_panic_is_a_failure_also_after_the_signal() {
     let panics = async |guard: &PeriodGuard| panic!("on purpose: {}", guard.stopped().await);
     let failed = JobOutcome::Failed(JobFailure::Panic);
     assert_eq!(stop(panics).await, (failed, 1));

@@ -21,7 +21,8 @@ impl OncePer {
     ///
     /// The errors of [`acquire`](Self::acquire), those of the body, and [`LockError::Lost`] if the
     /// lock was lost before the body was done. If only the release reveals the loss, the period is
-    /// done anyway.
+    /// done anyway. [`LockError::Stopped`] replaces the `Ok` of a body that has seen the
+    /// [stop signal](PeriodGuard::stopped).
     ///
     /// # Cancel safety
     ///

@@ -75,17 +75,14 @@ impl PeriodGuard {
     /// return. The signal comes from [`JobHandle::stop`](crate::JobHandle::stop), or from the
     /// `stop` of [`repeat`](crate::OncePer::repeat). The lock stays held until the body ends.
     ///
-    /// | The body returns | The run |
-    /// |---|---|
-    /// | `Ok`, even after the signal | has succeeded, so the period is done |
-    /// | any `Err`, after it has seen the signal | is [cancelled](JobFailure::Cancelled), and its [start](crate::OncePer::with_max_starts) is not counted. Another replica can run the period, unless [`any_result`](crate::OncePer::any_result) has marked it as done |
-    /// | `Err`, without having seen the signal | has failed |
+    /// A body that has seen the signal is [cancelled](JobFailure::Cancelled), even if it returns
+    /// `Ok`. Its [start](crate::OncePer::with_max_starts) is not counted, and another replica can
+    /// run the period, unless [`any_result`](crate::OncePer::any_result) has marked it as done. So
+    /// a body that finishes its work despite a stop must not look at the signal. An explicit call
+    /// of [`done`](Self::done) always records a success.
     ///
     /// A [shutdown](crate::Locks::shutdown) also sends the signal, even to the guard of a single
     /// call. However, a shutdown releases the lock and drops the body without waiting for it.
-    ///
-    /// **Warning:** Do not return `Ok` for work that the signal has interrupted. No replica would
-    /// finish it.
     ///
     /// # Cancel safety
     ///
@@ -290,13 +287,17 @@ impl PeriodGuard {
         .await
     }
 
-    /// Records the outcome and releases the lock. Only a lost lock is an error at this point: see
-    /// [`LockGuard::finish`].
+    /// Records the outcome and releases the lock. It fails only if the body has returned `Ok`,
+    /// but has lost its lock or has seen the stop signal: see [`LockGuard::finish`].
     pub(crate) async fn finish(self, has_failed: bool) -> Result<(), LockError> {
-        let held = self.check();
-        if has_failed || held.is_err() {
+        let mut completed = self.check();
+        if self.stop.was_seen() {
+            completed = completed.and_then(|()| self.check_stop());
+        }
+        if has_failed || completed.is_err() {
+            // A single call is only stopped by a shutdown, which is recorded as a cancellation.
             self.failed().await;
-            return if has_failed { Ok(()) } else { held };
+            return if has_failed { Ok(()) } else { completed };
         }
         self.record_success().await?.loss.take().map_or(Ok(()), Err)
     }

@@ -201,6 +201,10 @@ impl Repeater {
             timer::sleep(SHUTDOWN_LIMIT).await;
         });
         let (cause, text) = match result {
+            Ok(()) if run.guard.stop.was_seen() => {
+                Box::pin(run.guard.failed_with(JobFailure::Cancelled)).await;
+                return self.job.log().stopped_despite_ok(&period.to_string());
+            }
             Err((cause @ JobFailure::Cancelled, _)) if run.guard.stop.was_seen() => {
                 Box::pin(run.guard.failed_with(cause)).await;
                 return self.job.log().stopped(&period.to_string());
