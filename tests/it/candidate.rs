@@ -185,3 +185,55 @@ async fn a_leader_whose_term_ends_while_it_computes_stays_a_candidate() {
     });
     assert_eq!(led.await.unwrap(), 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn another_candidate_leads_after_the_work_has_returned_or_was_dropped() {
+    for is_dropped in [false, true] {
+        let store = crate::store();
+        let mut first = candidate(&store);
+        let term = first.next_term().await.unwrap();
+        let second = candidate(&store.client());
+        if is_dropped {
+            timeout(SECOND, term.run(pending::<()>()))
+                .await
+                .unwrap_err();
+        } else {
+            term.run(async { Err::<(), _>("disk full") })
+                .await
+                .unwrap()
+                .unwrap_err();
+        }
+        sleep(10 * SECOND).await;
+        assert!(first.is_leader(), "the work may have a next step");
+        timeout(SECOND, first.next_term()).await.unwrap_err();
+        assert!(!term.is_held() && second.is_leader());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn next_term_leaves_a_term_alone_whose_work_runs_or_that_the_handle_has_not_returned() {
+    let mut candidate = candidate(&crate::store());
+    let mut other = candidate.clone();
+    let term = candidate.next_term().await.unwrap();
+    term.run(async {}).await.unwrap();
+    assert_eq!(other.next_term().await.unwrap().token(), term.token());
+    let same = candidate.term().unwrap();
+    tokio::select! {
+        biased;
+        _ = candidate.next_term() => panic!("the term has ended"),
+        result = same.run(sleep(100 * SECOND)) => result.unwrap(),
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_candidate_whose_work_always_fails_retries_once_a_second() {
+    let mut candidate = candidate(&crate::store());
+    let mut terms = 0;
+    let work = async {
+        while let Some(term) = candidate.next_term().await {
+            term.run(async { terms += 1 }).await.unwrap();
+        }
+    };
+    timeout(100 * SECOND, work).await.unwrap_err();
+    assert!((90..=100).contains(&terms), "{terms}");
+}

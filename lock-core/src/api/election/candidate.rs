@@ -54,9 +54,9 @@ impl Election {
 ///
 /// let mut count = 0;
 /// while let Some(term) = candidate.next_term().await {
-///     // The work is dropped if the term ends. If the work ends first, another candidate leads.
-///     if term.run(schedule(&mut count)).await.is_ok() {
-///         candidate.resign().await;
+///     // The work is dropped if the term ends. If the work ends first, `next_term` resigns.
+///     if let Err(lost) = term.run(schedule(&mut count)).await {
+///         eprintln!("{lost}");
 ///     }
 /// }
 /// candidate.stop().await
@@ -78,8 +78,8 @@ pub(super) struct State {
     /// Each waiting call of `next_term` has a clone. The receivers of this state cannot be counted
     /// instead, because observers wait with them too.
     work_waiters: Arc<()>,
-    /// The lock of the latest term. It may be lost.
-    guard: Option<LockGuard>,
+    /// The latest term and its lock, which may be lost.
+    latest: Option<(Term, LockGuard)>,
     /// The lock during the takeover delay. It is kept here so that `stop` can await its release.
     pending_guard: Option<LockGuard>,
     /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
@@ -92,7 +92,8 @@ pub(super) struct State {
 impl State {
     /// The latest term and its number. The term may be lost.
     pub(super) fn latest_term(&self) -> Option<(u64, Term)> {
-        Some((self.terms, Term::new(self.guard.as_ref()?)?))
+        let (term, _) = self.latest.as_ref()?;
+        Some((self.terms, term.clone()))
     }
 
     pub(super) fn has_ended(&self) -> bool {
@@ -155,14 +156,17 @@ impl Candidate {
     /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
     /// `None` when the candidacy has ended: [`stop`](Self::stop) then says why.
     ///
-    /// **Warning:** The candidate remains the leader after its work has returned. Call
-    /// [`resign`](Self::resign) then, or no other process does the work. After a panic in
-    /// [`Term::run`], the candidate takes part again only when this method is called again. Until
-    /// then it is not [listed](Election::listed), and it logs an error.
+    /// If this handle has returned the current term, and its work has ended, the call first
+    /// [resigns](Self::resign), so that another candidate does the work. The work has ended if a
+    /// call of [`Term::run`] has returned or was dropped, and no other one is running. To wait for
+    /// the end of a term between such calls, use [`Term::lost`].
+    ///
+    /// After a panic in `Term::run`, the candidate takes part again only when this method is called
+    /// again. Until then it is not [listed](Election::listed), and it logs an error.
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future has no effect: the next call returns the term.
+    /// No term is missed if the future is dropped: the next call returns it.
     ///
     /// ```no_run
     /// # use lock_core::{LockError, Locks};
@@ -170,20 +174,35 @@ impl Candidate {
     /// # async fn doc(locks: Locks) -> Result<(), LockError> {
     /// let mut candidate = locks.election("scheduler").spawn();
     /// while let Some(term) = candidate.next_term().await {
-    ///     if term.run(schedule_jobs()).await.is_ok() {
-    ///         candidate.resign().await;
+    ///     if let Err(lost) = term.run(schedule_jobs()).await {
+    ///         eprintln!("{lost}");
     ///     }
     /// }
     /// candidate.stop().await?;
     /// # Ok(()) }
     /// ```
     pub async fn next_term(&mut self) -> Option<Term> {
+        self.resign_if_idle();
         self.state
             .send_if_modified(|state| !std::mem::replace(&mut state.has_work_loop, true));
         let _waiting = Arc::clone(&self.state.borrow().work_waiters);
         let (number, term) = wait_for_term(&self.state, self.seen).await?;
         self.seen = number;
         Some(term)
+    }
+
+    /// Ends the term that this handle has returned last, if its work has ended.
+    fn resign_if_idle(&self) {
+        if !self.term().is_some_and(|term| term.has_work_ended()) {
+            return;
+        }
+        let mut ended = None;
+        self.state.send_if_modified(|state| {
+            ended = state.latest.take_if(|_| state.terms == self.seen);
+            ended.is_some()
+        });
+        // The drop of the guard wakes other tasks, so it must follow the change of the state.
+        drop(ended);
     }
 
     /// Ends the current term, if there is one, and waits for the release of its lock. The next
@@ -280,7 +299,7 @@ impl Campaign {
                 election.lock.store().unless_closed(pause).await;
                 continue;
             }
-            if !self.begin_term() {
+            if !self.begin_term(&term) {
                 return;
             }
             let log = election.log().begin_term(term.token().into());
@@ -317,11 +336,14 @@ impl Campaign {
     }
 
     /// Begins the term of the pending guard. Returns `false` if the candidacy was stopped.
-    fn begin_term(&self) -> bool {
+    fn begin_term(&self, term: &Term) -> bool {
         self.0.send_if_modified(|state| {
-            state.guard = state.pending_guard.take();
+            state.latest = state
+                .pending_guard
+                .take()
+                .map(|guard| (term.clone(), guard));
             state.terms = state.terms.saturating_add(1);
-            state.guard.is_some()
+            state.latest.is_some()
         })
     }
 
@@ -380,7 +402,7 @@ fn take_guard(
     state.send_modify(|state| {
         state.end = state.end.take().or(end);
         let pending = state.pending_guard.take_if(|_| state.end.is_some());
-        guard = state.guard.take().or(pending);
+        guard = state.latest.take().map(|(_, guard)| guard).or(pending);
     });
     guard
 }

@@ -3,6 +3,11 @@
 use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::SeqCst;
+use std::sync::atomic::{AtomicBool, AtomicUsize};
+
+use futures_util::FutureExt as _;
 
 use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::guard::LockGuard;
@@ -30,6 +35,31 @@ use crate::types::key::LockKey;
 pub struct Term {
     token: FencingToken,
     loss: LossHandle,
+    work: Arc<Work>,
+}
+
+/// The calls of [`Term::run`] on all clones of a term.
+#[derive(Debug, Default)]
+struct Work {
+    has_begun: AtomicBool,
+    running: AtomicUsize,
+}
+
+/// Counts a call of [`Term::run`] as running until it returns or its future is dropped.
+struct Running<'a>(&'a Work);
+
+impl<'a> Running<'a> {
+    fn begin(work: &'a Work) -> Self {
+        work.running.fetch_add(1, SeqCst);
+        work.has_begun.store(true, SeqCst);
+        Self(work)
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        self.0.running.fetch_sub(1, SeqCst);
+    }
 }
 
 impl Term {
@@ -37,7 +67,13 @@ impl Term {
         Some(Self {
             token: guard.fencing_token()?,
             loss: guard.loss(),
+            work: Arc::default(),
         })
+    }
+
+    /// Whether a call of [`run`](Self::run) has ended, and none is running.
+    pub(super) fn has_work_ended(&self) -> bool {
+        self.work.has_begun.load(SeqCst) && self.work.running.load(SeqCst) == 0
     }
 
     /// The number of the term, which is greater than that of every earlier one. Send it with each
@@ -89,7 +125,8 @@ impl Term {
     }
 
     /// Runs `future` while the term is active: see [`LockGuard::run`]. If `future` panics, the term
-    /// ends, so that another candidate does the work.
+    /// ends, so that another candidate does the work. If it returns, the term lasts until the next
+    /// call of [`Candidate::next_term`](crate::Candidate::next_term).
     ///
     /// # Errors
     ///
@@ -113,6 +150,8 @@ impl Term {
     /// # }
     /// ```
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
+        let running = Running::begin(&self.work);
+        let future = future.inspect(|_| drop(running));
         let loss = async {
             let never = pin!(pending::<Infallible>());
             let Err(lost) = run_while_held(never, self.lost(), || self.loss.check()).await;
