@@ -75,10 +75,10 @@ pub use lock_core::*;
 #[doc(inline)]
 pub use lock_core::{
     AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, CheckStatement,
-    CurrentLeader, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, Leader,
-    LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions, LockProvider,
-    LockSet, LockSetGuard, LockSpec, Locks, LossHandle, LossReason, Quorum, RenewalPolicy,
-    RetryPolicy, Term, Ticket, process_label, with_lock,
+    CurrentLeader, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, KeepFor,
+    Leader, LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions,
+    LockProvider, LockSet, LockSetGuard, LockSpec, Locks, LossHandle, LossReason, Quorum,
+    RenewalPolicy, RetryPolicy, Term, Ticket, process_label, with_lock,
 };
 
 pub mod backend;

@@ -53,17 +53,27 @@ pub fn lock_all(
     Ok(options(locks?.all(names)))
 }
 
-/// Acquires the lock.
-pub async fn acquire(lock: Result<DistributedLock, LockError>) -> Result<LockGuard, LockError> {
+/// Acquires the lock. With a `period`, it first checks that the lock can be kept.
+pub async fn acquire(
+    lock: Result<DistributedLock, LockError>,
+    period: Option<Duration>,
+) -> Result<LockGuard, LockError> {
     let lock = lock?;
-    lock.check_period()?;
+    if period.is_some() {
+        lock.check_keepable()?;
+    }
     lock.acquirer()?.acquire().await.map(LockGuard::new)
 }
 
-/// Acquires the locks of a function with several keys.
-pub async fn acquire_all(locks: Result<LockSet, LockError>) -> Result<LockSetGuard, LockError> {
+/// Like [`acquire`], for a function with several keys.
+pub async fn acquire_all(
+    locks: Result<LockSet, LockError>,
+    period: Option<Duration>,
+) -> Result<LockSetGuard, LockError> {
     let locks = locks?;
-    locks.check_period()?;
+    if period.is_some() {
+        locks.check_keepable()?;
+    }
     locks.take(true).await
 }
 

@@ -120,6 +120,7 @@ pub use api::election::observer::CandidateObserver;
 pub use api::election::term::Term;
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;
+pub use api::keep_for::KeepFor;
 pub use api::lock::{DistributedLock, Lock};
 pub use api::lock_set::{LockSet, LockSetGuard};
 pub use api::locks::Locks;

@@ -113,7 +113,7 @@ fn under_lock(
     Ok(quote! {
         let #returns = #support::returns::<#output>();
         let #lock = #lock_or_error;
-        let #guard = match #support::#acquire(#lock).await {
+        let #guard = match #support::#acquire(#lock, #period).await {
             #granted
             #skip
             ::core::result::Result::Err(#error) => return #returns.refused(#error),
@@ -170,15 +170,11 @@ fn options(arguments: &Arguments) -> TokenStream {
     });
     let shared = arguments.shared.then(|| quote!(.shared()));
     let at_most = arguments.at_most.map(|holders| quote!(.at_most(#holders)));
-    let every = arguments
-        .every
-        .map(duration)
-        .map(|period| quote!(.keep_for(#period)));
     let once = arguments.once_per.as_ref();
     let once = once.map(|per| quote!(.once_per(#krate::Per::#per)));
     let any_result = arguments.any_result.then(|| quote!(.any_result()));
     let label = arguments.metric_label.iter();
-    quote!(#ttl #wait #renewal #shared #at_most #every #once #any_result #(.with_metric_label(#label))*)
+    quote!(#ttl #wait #renewal #shared #at_most #once #any_result #(.with_metric_label(#label))*)
 }
 
 fn duration(duration: std::time::Duration) -> TokenStream {

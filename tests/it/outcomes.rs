@@ -133,6 +133,7 @@ const WAYS: &[(&str, Way)] = &ways! { work, locks:
         guard.run(work.run()).await??;
         only_a_loss(guard.release().await)
     },
+    "keep_for" => locks.lock("k").keep_for(100 * TTL).with(async |_| work.run().await).await,
     "dyn Lock" => <dyn Lock>::with(&locks.lock("k"), async |_| work.run().await).await,
     "dyn LockProvider" => {
         <dyn LockProvider>::lock(&locks, "k").with(async |_| work.run().await).await

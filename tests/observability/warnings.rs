@@ -94,53 +94,6 @@ fn a_shutdown_is_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_period_without_its_effect_causes_one_warning() {
-    #[fencelock::locked("k", every = "1h", locks = locks)]
-    async fn hourly(locks: &Locks) -> Result<(), LockError> {
-        Ok(())
-    }
-
-    let _alone = ONE_AT_A_TIME.lock().await;
-    let (unused, readers) = (Some("guard.keep_for("), Some("permits("));
-    let advice = [
-        unused, unused, unused, unused, readers, readers, None, None, None, unused, readers, None,
-        None, None,
-    ];
-    for (case, advice) in advice.into_iter().enumerate() {
-        let log = Log::default();
-        let tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
-        let locks = Locks::new(MemoryBackend::new());
-        for _ in 0..2 {
-            let (lock, set) = (locks.lock("k"), locks.all(["a", "b"]));
-            let (lock, set) = (lock.keep_for(TTL), set.keep_for(TTL));
-            match case {
-                0 => lock.try_acquire().await.map(drop),
-                1 => lock.acquire().await.map(drop),
-                2 => set.try_acquire().await.map(drop),
-                3 => set.acquire().await.map(drop),
-                4 => lock.shared().run(async |_| ()).await,
-                5 => set.shared().run(async |_| ()).await,
-                6 => lock.try_with(async |_| Ok(())).await,
-                7 => lock.at_most(2).run(async |_| ()).await,
-                8 => set.with(async |_| Ok(())).await,
-                9 => Lock::acquire(&lock).await.map(drop),
-                10 => <dyn Lock>::run(&lock.shared(), async |_| ()).await,
-                11 => <dyn Lock>::run(&lock, async |_| ()).await,
-                12 => <dyn Lock>::try_with(&lock, async |_| Ok(())).await,
-                _ => hourly(&locks).await,
-            }
-            .unwrap();
-            sleep(200 * TTL).await;
-        }
-        drop(tracing);
-        let text = log.text();
-        let warnings = text.matches("WARN").count();
-        assert_eq!(warnings, usize::from(advice.is_some()), "{case}: {text}");
-        assert!(text.contains(advice.unwrap_or_default()), "{case}: {text}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn a_dropped_call_that_fails_to_keep_its_lock_causes_a_warning() {
     let _alone = ONE_AT_A_TIME.lock().await;
     let (log, backend) = (Log::default(), Scripted::honest());

@@ -68,10 +68,6 @@ pub struct LockGuard {
     lease: Arc<Lease>,
     /// The effect of a drop; `None` once the lock was released.
     policy: Option<GuardPolicy>,
-    /// The period of [`DistributedLock::keep_for`](crate::DistributedLock::keep_for). Only `run`
-    /// and `with` apply it, and on a `dyn Lock` they cannot learn it in another way. It is boxed
-    /// because few guards have one.
-    pub(crate) period: Option<Box<Duration>>,
 }
 
 impl LockGuard {
@@ -79,11 +75,7 @@ impl LockGuard {
     pub(crate) fn new(lease: NewLease) -> Self {
         let lease = lease.receive();
         let policy = Some(lease.options().guard());
-        Self {
-            lease,
-            policy,
-            period: None,
-        }
+        Self { lease, policy }
     }
 
     /// Applies the policy to a [`withheld`](Self::withheld) guard, which is about to be returned to

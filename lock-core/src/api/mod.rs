@@ -15,6 +15,7 @@ pub(crate) mod concurrent;
 pub(crate) mod election;
 pub(crate) mod global;
 pub(crate) mod guard;
+pub(crate) mod keep_for;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
 pub(crate) mod loss_handle;

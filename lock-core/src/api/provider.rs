@@ -50,21 +50,20 @@ use crate::types::name::{LockName, NameWriter};
 /// }
 /// ```
 ///
-/// A `LockSpec` has no other options than the ttl and the wait. For
-/// [`keep_for`](crate::DistributedLock::keep_for), `shared` or `permits`, write a provider that
-/// builds the lock itself. It must also apply the options of the `LockSpec`:
+/// A `LockSpec` has no other options than the ttl and the wait. For `shared` or `permits`, write a
+/// provider that builds the lock itself. It must also apply the options of the `LockSpec`:
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
-/// use std::{sync::Arc, time::Duration};
+/// use std::sync::Arc;
 /// use fencelock::{Lock, LockProvider, LockSpec, Locks};
 ///
 /// #[derive(Debug)]
-/// struct Hourly(Locks);
+/// struct ThreeAtATime(Locks);
 ///
-/// impl LockProvider for Hourly {
+/// impl LockProvider for ThreeAtATime {
 ///     fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
-///         let mut lock = self.0.lock(spec.name()).keep_for(Duration::from_secs(3600));
+///         let mut lock = self.0.lock(spec.name()).permits(3);
 ///         if let Some(ttl) = spec.ttl() {
 ///             lock = lock.with_ttl(ttl);
 ///         }

@@ -7,10 +7,6 @@ use crate::telemetry;
 /// A mistake of the application. Each is one bit.
 #[derive(Clone, Copy)]
 pub(crate) enum Misuse {
-    /// The caller acquires a lock that has `keep_for` as a plain guard, on which that option has no
-    /// effect.
-    PeriodWithoutBody = 1,
-    PeriodOfReader = 2,
     /// A forked child uses the locks of its parent.
     Forked = 4,
     #[cfg(feature = "calendar")]
@@ -28,14 +24,6 @@ impl MisuseLog {
             return;
         }
         telemetry::misuse(match misuse {
-            Misuse::PeriodWithoutBody => {
-                "lock.keep_for(..) has no effect on acquire and try_acquire; use with, try_with or \
-                 run, or call guard.keep_for(..) after the work"
-            }
-            Misuse::PeriodOfReader => {
-                "shared().keep_for(..) keeps only writers out, and other readers repeat the work; \
-                 remove shared(), or use permits(..)"
-            }
             #[cfg(feature = "calendar")]
             Misuse::JobWithoutTimestamps => {
                 "with without_stamps, a new process does not see that the old notes of a job have \

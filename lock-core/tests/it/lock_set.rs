@@ -114,7 +114,7 @@ async fn work_under_several_locks_is_like_that_under_one() {
     sleep(SECOND).await;
     assert!(is_free(&backend));
     // The loss is noticed at the end.
-    let lost = kept.run(async |_| backend.evict("a")).await;
+    let lost = kept.run(async |_| assert!(backend.evict("a"))).await;
     assert!(lost.is_err());
 }
 

@@ -32,6 +32,7 @@ mod errors;
 mod flow_control;
 mod granted;
 mod handed_off;
+mod keep_for;
 mod large_sets;
 mod local_handoff;
 mod lock_set;

@@ -299,7 +299,7 @@ async fn a_job_that_cannot_work_is_refused_before_anything_is_sent() {
     let store = Scripted::honest();
     let lock = |name: &str| Locks::new(store.clone()).lock(name);
     let long = "x".repeat(500);
-    for lock in [lock("k").keep_for(HOUR), lock(""), lock(&long)] {
+    for lock in [lock(""), lock(&long)] {
         let refused = lock.once_per(Per::Day).acquire().await;
         assert!(matches!(refused, Err(LockError::Invalid { .. })));
     }

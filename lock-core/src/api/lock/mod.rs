@@ -94,8 +94,6 @@ pub struct DistributedLock {
     options: LockOptions,
     /// The maximum number of concurrent holders, including this one.
     pub(crate) at_most: u32,
-    /// How long the lock is kept after successful work, counted from the grant.
-    pub(crate) period: Option<Duration>,
 }
 
 impl DistributedLock {
@@ -112,7 +110,6 @@ impl DistributedLock {
             key_error,
             options,
             at_most: 1,
-            period: None,
         }
     }
 
@@ -217,8 +214,7 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn try_acquire(&self) -> Result<LockGuard, LockError> {
-        self.check_period_for_caller()?;
-        Ok(self.guard(self.acquirer()?.try_acquire().await?))
+        Ok(LockGuard::new(self.acquirer()?.try_acquire().await?))
     }
 
     /// Acquires the lock. Waits and retries according to the [`RetryPolicy`]. Takes at most the
@@ -262,8 +258,7 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockGuard, LockError> {
-        self.check_period_for_caller()?;
-        Ok(self.guard(self.acquirer()?.acquire().await?))
+        Ok(LockGuard::new(self.acquirer()?.acquire().await?))
     }
 
     /// Returns the holder of the lock; `None` if it is free. Takes at most one operation timeout.
@@ -342,7 +337,7 @@ impl DistributedLock {
         let own = ResolvedOptions::new(self.options())?;
         let mut options = LockOptions::default().with_ttl(own.ttl());
         let mut helper = self.clone();
-        (helper.key, helper.period) = (self.key.__helper(kind).ok_or_else(too_long)?, None);
+        helper.key = self.key.__helper(kind).ok_or_else(too_long)?;
         // A helper can have a different ttl, and therefore different default timeouts.
         let Timeouts {
             usual, extended, ..

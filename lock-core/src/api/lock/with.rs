@@ -2,20 +2,10 @@
 
 use std::ops::AsyncFnOnce;
 use std::pin::pin;
-use std::time::Duration;
 
 use super::{DistributedLock, Lock};
 use crate::api::guard::LockGuard;
-use crate::backend::UNLIMITED;
-use crate::engine::lease::NewLease;
-use crate::telemetry::misuse::Misuse;
 use crate::types::error::LockError;
-
-tokio::task_local! {
-    /// Set while `run` or `with` of a `dyn Lock` polls its call of `acquire`. Behind a wrapper,
-    /// that call looks like a plain one, which would warn that it ignores the period.
-    static ACQUIRES_FOR_BODY: ();
-}
 
 /// Runs `$body` under `$guard`, gives up the lock, and evaluates to the body's output. Returns from
 /// the calling function if the lock is lost.
@@ -26,8 +16,7 @@ macro_rules! run_body {
     ($guard:ident, $body:ident, $has_failed:expr) => {{
         let output = $guard.run_until_lost(pin!($body(&$guard))).await?;
         let failed = $has_failed(&output);
-        let period = $guard.period.as_deref().copied();
-        $guard.finish(failed, period).await?;
+        $guard.finish(failed, None).await?;
         output
     }};
 }
@@ -81,8 +70,7 @@ impl DistributedLock {
         E: From<LockError>,
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
-        self.check_period()?;
-        let guard = self.guard(self.acquirer()?.acquire().await?);
+        let guard = LockGuard::new(self.acquirer()?.acquire().await?);
         run_body!(guard, body, Result::is_err)
     }
 
@@ -114,17 +102,12 @@ impl DistributedLock {
         E: From<LockError>,
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
-        self.check_period()?;
-        let guard = self.guard(self.acquirer()?.try_acquire().await?);
+        let guard = LockGuard::new(self.acquirer()?.try_acquire().await?);
         run_body!(guard, body, Result::is_err)
     }
 
     /// Like [`with`](Self::with), for a body that returns any value. The body counts as successful
     /// whatever it returns.
-    ///
-    /// **Warning:** With [`keep_for`](Self::keep_for), an `Err` from the body still keeps the lock
-    /// for the whole period. That does not happen with [`with`](Self::with), or with
-    /// `once_per(..).run`.
     ///
     /// # Errors
     ///
@@ -147,8 +130,7 @@ impl DistributedLock {
     where
         F: AsyncFnOnce(&LockGuard) -> T,
     {
-        self.check_period()?;
-        let guard = self.guard(self.acquirer()?.acquire().await?);
+        let guard = LockGuard::new(self.acquirer()?.acquire().await?);
         Ok(run_body!(guard, body, never_fails))
     }
 
@@ -176,87 +158,8 @@ impl DistributedLock {
     where
         F: AsyncFnOnce(&LockGuard) -> T,
     {
-        self.check_period()?;
-        let guard = self.guard(self.acquirer()?.try_acquire().await?);
+        let guard = LockGuard::new(self.acquirer()?.try_acquire().await?);
         Ok(run_body!(guard, body, never_fails))
-    }
-
-    /// Keeps the lock after [`with`](Self::with), [`run`](Self::run) and their `try_` forms until
-    /// `period` after it was granted, so that work runs once per period on all machines. If the
-    /// body of `with` returns an error, the lock is released. For a job that runs once for each day
-    /// or hour of the calendar, use `once_per` (feature `calendar`).
-    ///
-    /// If the store fails after the work, the call returns the body's result, and the lock expires
-    /// with its ttl.
-    ///
-    /// The same calls on a `dyn Lock` keep the lock too, even through a wrapper.
-    ///
-    /// **Warning:** in two cases the work does not run once per period, and the library logs a
-    /// warning:
-    ///
-    /// - [`acquire`](Self::acquire) and [`try_acquire`](Self::try_acquire) ignore the period,
-    ///   because they cannot know whether the work succeeds. Call [`LockGuard::keep_for`] after it.
-    /// - A [`shared`](Self::shared) lock that is kept excludes only writers. To let work run
-    ///   several times per period, use [`permits`](Self::permits).
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn send_newsletter() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-    ///
-    /// let weekly = locks.lock("newsletter").keep_for(WEEK);
-    /// match weekly.try_with(async |_guard| send_newsletter().await).await {
-    ///     Err(error) if error.is_busy() => Ok(()),
-    ///     result => result,
-    /// }
-    /// # }
-    /// ```
-    #[must_use]
-    pub fn keep_for(mut self, period: Duration) -> Self {
-        self.period = Some(period);
-        self
-    }
-
-    pub(crate) fn period(&self) -> Option<Duration> {
-        self.period
-    }
-
-    /// Creates the guard of a new lease, with this lock's period.
-    pub(super) fn guard(&self, lease: NewLease) -> LockGuard {
-        let mut guard = LockGuard::new(lease);
-        guard.period = self.period.map(Box::new);
-        guard
-    }
-
-    /// For `acquire` and `try_acquire`: checks the period if their caller applies it, and otherwise
-    /// warns that it is ignored.
-    pub(super) fn check_period_for_caller(&self) -> Result<(), LockError> {
-        if self.period.is_some() && ACQUIRES_FOR_BODY.try_with(|()| ()).is_ok() {
-            return self.check_period();
-        }
-        self.warn_of_period();
-        Ok(())
-    }
-
-    /// Fails if the lock is to be kept after the work, and the backend does not support that.
-    pub(crate) fn check_period(&self) -> Result<(), LockError> {
-        if self.period.is_none() {
-            return Ok(());
-        }
-        if self.at_most == UNLIMITED {
-            self.context.misuse.warn(Misuse::PeriodOfReader);
-        }
-        self.context.store.check_any_ttl(&self.key, "keep_for")
-    }
-
-    /// Warns if the lock has a period, for a call that returns the guard and cannot apply it.
-    pub(crate) fn warn_of_period(&self) {
-        if self.period.is_some() {
-            self.context.misuse.warn(Misuse::PeriodWithoutBody);
-        }
     }
 }
 
@@ -284,7 +187,7 @@ impl dyn Lock + '_ {
     where
         F: AsyncFnOnce(&LockGuard) -> T,
     {
-        let guard = ACQUIRES_FOR_BODY.scope((), self.acquire()).await?;
+        let guard = self.acquire().await?;
         Ok(run_body!(guard, body, never_fails))
     }
 
@@ -311,7 +214,7 @@ impl dyn Lock + '_ {
     where
         F: AsyncFnOnce(&LockGuard) -> T,
     {
-        let guard = ACQUIRES_FOR_BODY.scope((), self.try_acquire()).await?;
+        let guard = self.try_acquire().await?;
         Ok(run_body!(guard, body, never_fails))
     }
 
@@ -339,7 +242,7 @@ impl dyn Lock + '_ {
         E: From<LockError>,
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
-        let guard = ACQUIRES_FOR_BODY.scope((), self.acquire()).await?;
+        let guard = self.acquire().await?;
         run_body!(guard, body, Result::is_err)
     }
 
@@ -367,7 +270,7 @@ impl dyn Lock + '_ {
         E: From<LockError>,
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
-        let guard = ACQUIRES_FOR_BODY.scope((), self.try_acquire()).await?;
+        let guard = self.try_acquire().await?;
         run_body!(guard, body, Result::is_err)
     }
 }

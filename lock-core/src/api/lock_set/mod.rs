@@ -45,7 +45,7 @@ pub use guard::LockSetGuard;
 #[derive(Debug, Clone)]
 pub struct LockSet {
     /// In the order of their keys, without duplicates. Their own options have no effect.
-    locks: Vec<DistributedLock>,
+    pub(crate) locks: Vec<DistributedLock>,
     options: LockOptions,
 }
 
@@ -76,15 +76,9 @@ impl LockSet {
         self.permits(holders)
     }
 
-    /// Keeps all locks after the work: see [`DistributedLock::keep_for`].
-    #[must_use]
-    pub fn keep_for(self, period: Duration) -> Self {
-        self.map(|lock| lock.keep_for(period))
-    }
-
     option_setters!();
 
-    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+    pub(crate) fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
         self.options = change(self.options);
         self
     }
@@ -122,7 +116,6 @@ impl LockSet {
     /// # Ok(()) }
     /// ```
     pub async fn try_acquire(&self) -> Result<LockSetGuard, LockError> {
-        self.warn_of_period();
         self.take(false).await
     }
 
@@ -153,7 +146,6 @@ impl LockSet {
     /// # Ok(()) }
     /// ```
     pub async fn acquire(&self) -> Result<LockSetGuard, LockError> {
-        self.warn_of_period();
         self.take(true).await
     }
 
@@ -190,10 +182,9 @@ impl LockSet {
         E: From<LockError>,
         F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
     {
-        self.check_period()?;
         let guard = self.take(true).await?;
         let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), self.period()).await?;
+        guard.finish(result.is_err(), None).await?;
         result
     }
 
@@ -225,10 +216,9 @@ impl LockSet {
         E: From<LockError>,
         F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
     {
-        self.check_period()?;
         let guard = self.take(false).await?;
         let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), self.period()).await?;
+        guard.finish(result.is_err(), None).await?;
         result
     }
 
@@ -254,10 +244,9 @@ impl LockSet {
     where
         F: AsyncFnOnce(&LockSetGuard) -> T,
     {
-        self.check_period()?;
         let guard = self.take(true).await?;
         let output = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, self.period()).await?;
+        guard.finish(false, None).await?;
         Ok(output)
     }
 
@@ -286,25 +275,9 @@ impl LockSet {
     where
         F: AsyncFnOnce(&LockSetGuard) -> T,
     {
-        self.check_period()?;
         let guard = self.take(false).await?;
         let output = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, self.period()).await?;
+        guard.finish(false, None).await?;
         Ok(output)
-    }
-
-    pub(crate) fn check_period(&self) -> Result<(), LockError> {
-        let mut locks = self.locks.iter();
-        locks.try_for_each(DistributedLock::check_period)
-    }
-
-    fn warn_of_period(&self) {
-        if let Some(lock) = self.locks.first() {
-            lock.warn_of_period();
-        }
-    }
-
-    fn period(&self) -> Option<Duration> {
-        self.locks.first().and_then(DistributedLock::period)
     }
 }

@@ -82,9 +82,6 @@ impl OncePer {
     /// Like [`with`](Self::with), for an error type without `From<LockError>`. The body's result is
     /// nested in the call's result. Only `Ok` marks the period as done.
     ///
-    /// **Warning:** This differs from [`keep_for`](crate::DistributedLock::keep_for), where `run`
-    /// keeps the lock for the period even if the body returns `Err`.
-    ///
     /// ```
     /// # use lock_core::{LockError, Locks, Per};
     /// # async fn report() -> Result<u64, std::fmt::Error> { Ok(7) }
@@ -149,9 +146,8 @@ impl OncePer {
     ///
     /// - The errors of [`DistributedLock::acquire`](crate::DistributedLock::acquire). A busy lock
     ///   means that the period is not done.
-    /// - [`LockError::Invalid`] for a shared lock, for one with
-    ///   [`keep_for`](crate::DistributedLock::keep_for), for an unknown time zone, and if the
-    ///   period ended more than half a period ago. It is also returned beyond the limit for
+    /// - [`LockError::Invalid`] for a shared lock, for an unknown time zone, and if the period
+    ///   ended more than half a period ago. It is also returned beyond the limit for
     ///   [catching up](crate::Period::at).
     /// - [`LockError::Unsupported`] if the store cannot keep a lock for an arbitrary duration.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.

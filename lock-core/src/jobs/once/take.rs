@@ -136,8 +136,8 @@ impl OncePer {
     pub(crate) fn check(&self) -> Result<Period, LockError> {
         let lock = &self.lock;
         lock.acquirer()?;
-        if lock.at_most != 1 || lock.period.is_some() {
-            let advice = "use it without shared, at_most and keep_for";
+        if lock.at_most != 1 {
+            let advice = "use it without shared and permits";
             return Err(LockError::invalid("once_per", advice));
         }
         // No other note has a longer key, so this validates the key length for all notes.

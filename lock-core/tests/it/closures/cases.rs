@@ -5,10 +5,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::{Subject, subject};
-use crate::common::{HOUR, MS, SECOND, SLACK, cut, flag, refused};
+use crate::common::{MS, SECOND, SLACK, cut, flag, refused};
 use lock_core::{
-    BackendError, Capabilities, DistributedLock, LockError, LockGuard, Locks, LossReason, Moment,
-    suspend,
+    BackendError, DistributedLock, LockError, LockGuard, Locks, LossReason, Moment, suspend,
 };
 use lock_testkit::{Effect, LeakCheck, Op, Scripted};
 use tokio::runtime::Handle;
@@ -260,71 +259,4 @@ async fn each_call_drops_its_body_after_a_loss() {
         assert_body_lost(call.on(lock(&backend), work).await, LossReason::Absent);
         assert!(seen.load(Ordering::SeqCst), "{call:?}");
     }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_dropped_call_releases_the_lock_despite_a_period() {
-    for call in CALLS {
-        // During the attempt, and during the body.
-        for after in [MS, SECOND] {
-            let backend = Scripted::honest().with_latency(10 * MS);
-            let lock = subject(concrete(&backend).keep_for(HOUR));
-            assert!(timeout(after, call.on(lock, pending())).await.is_err());
-            sleep(100 * MS).await;
-            assert_eq!(backend.calls_of(Op::Release).len(), 1, "{call:?}");
-            assert!(backend.entries().is_empty(), "{call:?}");
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_panic_releases_the_lock_despite_a_period() {
-    for call in CALLS {
-        let backend = Scripted::honest();
-        let lock = subject(concrete(&backend).keep_for(HOUR));
-        let task = Handle::current().spawn(call.on(lock, async { panic!("a body that panics") }));
-        assert!(task.await.unwrap_err().is_panic());
-        sleep(20 * MS).await;
-        assert!(backend.entries().is_empty(), "{call:?}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_lock_is_kept_for_its_period_unless_the_body_of_with_fails() {
-    for call in CALLS {
-        for succeeds in [true, false] {
-            let backend = Scripted::honest();
-            let lock = subject(concrete(&backend).keep_for(HOUR));
-            let work = async { succeeds.then_some(7).ok_or(Failure::Body) };
-            assert_eq!(call.on(lock, work).await.is_ok(), succeeds);
-            if succeeds || matches!(call, Call::Run | Call::TryRun) {
-                assert!(entry_left(&backend, "k") > HOUR - SECOND, "{call:?}");
-            } else {
-                assert!(backend.entries().is_empty(), "{call:?}");
-            }
-        }
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_plain_guard_ignores_the_period() {
-    let backend = Scripted::honest();
-    let lock = subject(concrete(&backend).keep_for(HOUR));
-    lock.acquire().await.unwrap().release().await.unwrap();
-    let guard = lock.try_acquire().await.unwrap();
-    guard.spawn(async |_| ()).await.unwrap();
-    assert!(backend.entries().is_empty());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_period_that_the_store_cannot_keep_fails_before_any_request() {
-    let backend = Scripted::honest().with_capabilities(Capabilities::new());
-    let lock = subject(concrete(&backend).keep_for(HOUR));
-    for call in CALLS {
-        let result = call.on(lock.clone(), async { Ok(7) }).await;
-        let is_unsupported = matches!(result, Err(Failure::Lock(LockError::Unsupported { .. })));
-        assert!(is_unsupported, "{call:?}: {result:?}");
-    }
-    assert!(backend.calls().is_empty());
-    assert!(lock.acquire().await.is_ok(), "it ignores the period");
 }
