@@ -54,7 +54,7 @@
 //! | How is one attempt sent? | `engine/acquire/attempt.rs` |
 //! | What do all locks on one backend have in common? | `engine/context.rs`: the store client, the wait queues, and a schedule per runtime |
 //! | How does a lock over several stores work? | `quorum/` is a backend that combines several backends. |
-//! | Where are traces and metrics? | `telemetry/`. In that folder, `loss_log.rs` decides when to warn about lost locks, `outage_log.rs` about a failing store, and `misuse.rs` about incorrect use of the API. |
+//! | Where are traces and metrics? | `telemetry/`. In that folder, `loss_log.rs` decides when to warn about lost locks, and `outage_log.rs` about a failing store. |
 //!
 //! A folder imports only the folders listed below it:
 //!

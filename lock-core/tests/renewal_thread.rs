@@ -17,7 +17,6 @@ use lock_core::{BackendCall, LockBackend, LockError, LockGuard, Locks, Observed,
 use lock_testkit::eventually_blocking as eventually;
 use lock_testkit::{Op, Scripted};
 use tokio::runtime::{Builder, Runtime};
-use tracing_subscriber::util::SubscriberInitExt as _;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -91,8 +90,10 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
     match fork::fork().unwrap() {
         Fork::Child => {
             let passed = catch_unwind(AssertUnwindSafe(|| {
-                let log = log_of(|| keep_a_lock_in_the_child(&backend, &locks));
-                assert_eq!(log.contains("before a fork"), cfg!(feature = "tracing"));
+                let inherited = self::runtime().block_on(locks.lock("child").acquire());
+                let error = inherited.unwrap_err();
+                assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+                keep_a_lock_in_the_child(&backend);
                 drop((guard, runtime));
                 let releases = backend.calls_of(Op::Release);
                 assert!(releases.iter().all(|release| release.key != "parent"));
@@ -107,18 +108,10 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
     }
 }
 
-/// What this thread logs during `work`.
-fn log_of(work: impl FnOnce()) -> String {
-    let (reader, writer) = std::io::pipe().unwrap();
-    let subscriber = tracing_subscriber::fmt().with_writer(Mutex::new(writer));
-    let installed = subscriber.finish().set_default();
-    work();
-    drop(installed);
-    std::io::read_to_string(reader).unwrap()
-}
-
 /// The child has a copy of the store. Nothing renews the parent's entry there.
-fn keep_a_lock_in_the_child(backend: &Scripted, locks: &Locks) {
+fn keep_a_lock_in_the_child(backend: &Scripted) {
+    let locks = Locks::new(backend.clone()).with_ttl(TTL);
+    let locks = locks.with_renewal(RenewalPolicy::per_ttl(100));
     let of_parent = || {
         let renewals = backend.calls_of(Op::Renew);
         renewals.iter().filter(|one| one.key == "parent").count()

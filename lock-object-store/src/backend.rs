@@ -161,14 +161,8 @@ impl ObjectStoreBackend {
     ///
     /// If all clients use this option, clock skew between the servers cannot cause a second holder.
     ///
-    /// **Warning:** Do not use `without_stamps` for scheduled jobs. Without the server's
-    /// timestamps, a new process cannot tell how old an entry is. This has two effects:
-    ///
-    /// - If a lock was kept with `keep_for`, a new process waits for the whole duration, even if it
-    ///   has already passed.
-    /// - `once_per` fails with `LockError::Invalid` after the job has run in six periods. A job has
-    ///   room for six entries that record its runs, and a new process does not see that the old
-    ///   ones have expired.
+    /// Without the server's timestamps, a new process cannot tell how old an entry is. So it waits
+    /// for the whole period of `keep_for` again, and `once_per` fails with `LockError::Invalid`.
     #[must_use]
     pub fn without_stamps(self) -> Self {
         Self(self.0.without_stamps())

@@ -150,6 +150,62 @@ async fn a_stopped_run_that_returns_ok_is_printed() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn finished_work_that_may_run_again_is_printed_even_if_its_call_is_dropped() {
+    if let Some(child) = child() {
+        let mut lines = lines_of(child);
+        lines.retain(|line| line.contains("may run again"));
+        assert!(!lines.concat().contains("secret"), "{lines:#?}");
+        let job = "warning: the success of a job was not recorded, so it may run again (job \
+                   \"report\"";
+        let lock = "warning: a lock was not kept for its period, so its work may run again";
+        return assert_begin_with(&lines, &[job, job, job, lock, lock]);
+    }
+    for way in [
+        "with",
+        "dropped with",
+        "spawn",
+        "keep_for",
+        "dropped keep_for",
+    ] {
+        let store = MemoryBackend::new();
+        let job = daily(&store).await;
+        let kept = Locks::new(store.clone())
+            .lock("secret")
+            .keep_for(60 * MINUTE);
+        let work = move || {
+            store.fail_until_healed(BackendError::transient("down"));
+            Ok::<_, LockError>(())
+        };
+        let instant = Duration::from_millis(1);
+        match way {
+            "with" => job.with(async |_| work()).await.unwrap().unwrap(),
+            "dropped with" => drop(timeout(instant, job.with(async |_| work())).await),
+            "keep_for" => kept.with(async |_| work()).await.unwrap(),
+            "dropped keep_for" => drop(timeout(instant, kept.with(async |_| work())).await),
+            _ => {
+                let handle = job.spawn(async move |_| work());
+                sleep(5 * MINUTE).await;
+                handle.stop();
+            }
+        }
+        sleep(5 * MINUTE).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_job_that_an_earlier_run_blocks_is_printed() {
+    if let Some(child) = child() {
+        let line = "warning: a job does not start, because the run of another period is still in \
+                    progress (job \"report\"";
+        return assert_begin_with(&lines_of(child), &[line]);
+    }
+    let job = daily(&MemoryBackend::new()).await;
+    let _run = job.acquire().await.unwrap();
+    sleep(30 * 60 * MINUTE).await;
+    assert!(job.try_acquire().await.unwrap_err().is_busy());
+}
+
 #[tokio::test]
 async fn a_full_standard_error_does_not_block_the_runtime() {
     if let Some(mut child) = child() {

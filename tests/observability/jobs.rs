@@ -159,22 +159,6 @@ async fn a_standby_logs_the_period_of_a_holder_that_dies_after_its_end() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_misleading_zone_and_a_store_without_timestamps_cause_one_warning_each() {
-    let text = log_of(async || {
-        let store = lock_testkit::Scripted::honest();
-        let capabilities = store.capabilities().with_watched_expiry(true);
-        let job = hourly(store.with_capabilities(capabilities)).with_time_zone("UTC+8");
-        for _ in 0..2 {
-            job.with(async |_| anyhow::Ok(())).await.unwrap();
-        }
-    })
-    .await;
-    for warning in ["west of Greenwich", "remove without_stamps"] {
-        assert_eq!(text.matches(warning).count(), 1, "{text}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
 async fn each_way_to_resign_is_logged() {
     let text = log_of(async || {
         let election = Locks::new(MemoryBackend::new()).election("secret");

@@ -62,8 +62,8 @@ pub struct Capabilities {
     /// slow request would delay the renewals of all other locks.
     pub merged_renewals: bool,
     /// A client considers an entry expired only after it has watched the entry for its whole ttl,
-    /// because the store's timestamps are not used. A scheduled job then warns that the entries
-    /// that record its earlier runs appear not to have expired.
+    /// because the store's timestamps are not used. Scheduled jobs reject such a store, because
+    /// the entries that record their earlier runs would appear not to have expired.
     pub watched_expiry: bool,
     /// For a store with [`order`](Self::order): clients without wake-ups poll outside its queue. So
     /// that they do not starve, a process that keeps acquiring a lock checks once a second whether

@@ -18,7 +18,6 @@ use crate::runtime::clock;
 use crate::runtime::mutex::unpoisoned;
 use crate::runtime::threads;
 use crate::runtime::timer;
-use crate::telemetry::misuse::{Misuse, MisuseLog};
 use crate::types::error::LockError;
 use crate::types::key::LockKey;
 
@@ -27,7 +26,6 @@ use crate::types::key::LockKey;
 pub(crate) struct Context<L: Holding + Scheduled> {
     pub(crate) store: Arc<StoreClient>,
     pub(crate) queues: Arc<WaitQueues<L>>,
-    pub(crate) misuse: MisuseLog,
     /// The ID of the process that created this context. A different ID later shows that the process
     /// has forked.
     process: u32,
@@ -43,7 +41,6 @@ impl<L: Holding + Scheduled> Context<L> {
         Arc::new(Self {
             queues: WaitQueues::new(store.has_wakeups(), store.capabilities.order),
             store: Arc::new(store),
-            misuse: MisuseLog::default(),
             process: std::process::id(),
             schedules: RwLock::default(),
         })
@@ -70,11 +67,12 @@ impl<L: Holding + Scheduled> Context<L> {
         // metrics recorder after `new` has run.
         #[cfg(feature = "metrics")]
         crate::telemetry::counters::register();
-        // Warn if the process has forked. This code runs only for a runtime that has not been seen
-        // before. That is enough to detect a fork, because the child process must create a new
-        // runtime.
+        // This code runs only for a runtime that has not been seen before. That is enough to detect
+        // a fork, because the child process must create a new runtime.
         if self.process != std::process::id() {
-            self.misuse.warn(Misuse::Forked);
+            let advice = "they were created before a fork, and share the parent's connections and \
+                          locks; create a backend and a Locks in the child";
+            return Err(LockError::invalid("locks", advice));
         }
         let mut schedules = unpoisoned(self.schedules.write());
         if let Some(schedule) = find(&schedules) {

@@ -5,20 +5,6 @@ use super::cause::Keys;
 use super::report::{Report, Severity, has_subscriber};
 use crate::types::error::LockError;
 
-/// The run for `period` does not start, because the run for the period `running` still holds the
-/// lock.
-pub(crate) fn overdue(period: &str, running: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(
-            target: "fencelock",
-            period,
-            running,
-            "a job does not start, because the run of another period is still in progress"
-        );
-    });
-}
-
 /// Reports the failures of a job that no caller receives.
 #[derive(Clone, Copy)]
 pub(crate) struct JobLog<'a> {
@@ -76,6 +62,19 @@ impl<'a> JobLog<'a> {
                 "a run of a job has left no result",
                 None,
             )
+        };
+        report.send();
+    }
+
+    /// The run for `period` does not start, because the run for the period `running` still holds
+    /// the lock.
+    pub(crate) fn overdue(self, period: &str, running: &str) {
+        let message =
+            "a job does not start, because the run of another period is still in progress";
+        let report = Report {
+            period: Some(period),
+            reason: Some(format!("the run of {running} holds the lock")),
+            ..self.report(Severity::MissedWork, message, None)
         };
         report.send();
     }

@@ -41,7 +41,6 @@ pub(crate) mod job_metrics;
 #[cfg(feature = "calendar")]
 pub(crate) mod jobs;
 pub(crate) mod loss_log;
-pub(crate) mod misuse;
 pub(crate) mod outage_log;
 pub(crate) mod report;
 pub(crate) mod stderr;
@@ -224,25 +223,16 @@ pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&Backe
     });
 }
 
-/// The store failed to keep a lock after its work was done, and the caller gets no error.
+/// The store failed to keep a lock after its work was done, and no caller gets the error.
 pub(crate) fn not_kept(error: &LockError) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(
-            target: "fencelock",
-            outcome = outcome_of(error),
-            reason = error.key().map_or(Keys::AllHidden, Keys::Hidden).cause(error),
-            "a lock was not kept for its period, so its work may run again too early"
-        );
-    });
-}
-
-/// The application uses the library in a way that does not do what it seems to.
-pub(crate) fn misuse(advice: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", "{advice}");
-    });
+    let keys = error.key().map_or(Keys::AllHidden, Keys::Hidden);
+    let report = Report {
+        severity: Severity::MissedWork,
+        message: "a lock was not kept for its period, so its work may run again too early",
+        reason: Some(keys.cause(error)),
+        ..Report::default()
+    };
+    report.send();
 }
 
 /// A release ended, with or without a response.

@@ -22,7 +22,8 @@ static PRINTED: Mutex<Vec<(String, Moment)>> = Mutex::new(Vec::new());
 
 /// How serious a failure is.
 ///
-/// Never use one of the printed levels on the renewal thread: printing can block for a moment.
+/// Printing can block for a moment, so renewals never use one of the printed levels. The renewal
+/// thread prints only for work that it has taken over from a runtime that has ended.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Severity {
     /// The work continues in another way.
@@ -30,7 +31,7 @@ pub(super) enum Severity {
     /// The work is retried, or its failure is harmless.
     #[default]
     Warning,
-    /// A job or a leader has not done its work. This is a warning that is also printed.
+    /// Work was missed, or may be repeated. This is a warning that is also printed.
     MissedWork,
     /// The work has ended, or cannot succeed until an operator acts. This is also printed.
     Error,

@@ -79,8 +79,8 @@ impl<S: RecordStore> RecordBackend<S> {
     /// This client then treats an entry as expired only after it has watched the entry for a whole
     /// ttl and seen no renewal. So a caller must wait to get a lock that was never released, for
     /// example because its holder died or called `keep_for`. A single attempt does not get such a
-    /// lock. A new process also takes the old notes of `once_per` for current ones, so such a job
-    /// fails after six periods.
+    /// lock. `once_per` fails with `LockError::Invalid`, because a new process would take the old
+    /// notes of a job for current ones.
     #[must_use]
     pub const fn without_stamps(mut self) -> Self {
         self.margin = None;

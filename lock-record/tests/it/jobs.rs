@@ -44,24 +44,29 @@ async fn a_job_runs_again_if_the_store_loses_its_note() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_timestamps_a_job_fails_after_six_periods() {
-    for has_clock in [true, false] {
-        let sim = Sim::new(Config { has_clock, ..USUAL }, 1);
-        let backend = || match has_clock {
-            true => sim.backend(0).without_stamps(),
-            false => sim.backend(0),
-        };
-        let (runs, error) = run_daily(backend).await;
-        assert_eq!(runs, 6, "{error:?}");
-        assert!(
-            matches!(error, Some(LockError::Invalid { .. })),
-            "{error:?}"
-        );
-        let cause = if has_clock {
-            "without_stamps"
-        } else {
-            "timestamps"
-        };
-        assert!(error.unwrap().to_string().contains(cause));
-    }
+async fn a_job_is_rejected_immediately_without_stamps() {
+    let sim = Sim::new(USUAL, 1);
+    let (runs, error) = run_daily(|| sim.backend(0).without_stamps()).await;
+    assert!(
+        matches!(error, Some(LockError::Invalid { .. })),
+        "{error:?}"
+    );
+    assert!(runs == 0 && error.unwrap().to_string().contains("without_stamps"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn on_a_store_without_a_clock_a_job_fails_after_six_periods() {
+    let sim = Sim::new(
+        Config {
+            has_clock: false,
+            ..USUAL
+        },
+        1,
+    );
+    let (runs, error) = run_daily(|| sim.backend(0)).await;
+    assert!(
+        matches!(error, Some(LockError::Invalid { .. })),
+        "{error:?}"
+    );
+    assert!(runs == 6 && error.unwrap().to_string().contains("timestamps"));
 }

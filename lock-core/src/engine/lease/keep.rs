@@ -44,6 +44,10 @@ struct KeepEntry {
     last_try: Deadline,
 }
 
+/// The error of a [`KeepEntry`], if it has failed. Unless a caller takes the error out, it is
+/// reported when this value is dropped.
+struct KeepError(Option<LockError>);
+
 impl Lease {
     /// Ends the lease, and makes its entry expire `period` after the grant. If this call fails, the
     /// entry is not released, and expires when its ttl runs out.
@@ -124,7 +128,8 @@ impl KeepCall {
         lease.context.schedule(&lease.key)?;
         let spawner = lease.schedule.spawner();
         if let Some(entry) = self.begin()? {
-            return Shield::new(spawner.runtime(), spawner.task(entry)).await;
+            let mut error = Shield::new(spawner.runtime(), spawner.task(entry)).await;
+            return error.0.take().map_or(Ok(()), Err);
         }
         lease.release(lease.work_end()).await
     }
@@ -143,15 +148,7 @@ impl KeepCall {
 
     fn run_in_background(&mut self) {
         match self.begin() {
-            Ok(Some(entry)) => {
-                let spawner = self.lease.schedule.spawner();
-                let kept = spawner.task(entry);
-                spawner.runtime().spawn(boxed(async move {
-                    if let Err(error) = kept.await {
-                        telemetry::not_kept(&error);
-                    }
-                }));
-            }
+            Ok(Some(entry)) => self.lease.schedule.spawner().spawn(entry),
             Ok(None) => self.lease.release_in_background(),
             Err(error) => telemetry::not_kept(&error),
         }
@@ -167,9 +164,18 @@ impl Drop for KeepCall {
 }
 
 impl Job for KeepEntry {
-    type Output = Result<(), LockError>;
+    type Output = KeepError;
 
     async fn run(&mut self, _delay: Option<EndDelay>) -> Self::Output {
-        boxed(self.call.get().end_entry_at(self.end, self.last_try)).await
+        let kept = boxed(self.call.get().end_entry_at(self.end, self.last_try)).await;
+        KeepError(kept.err())
+    }
+}
+
+impl Drop for KeepError {
+    fn drop(&mut self) {
+        if let Some(error) = &self.0 {
+            telemetry::not_kept(error);
+        }
     }
 }

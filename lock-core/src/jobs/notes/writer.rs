@@ -85,6 +85,8 @@ impl NoteWriter {
     pub(crate) async fn write(&mut self, last_try: Deadline) -> Result<(), LockError> {
         let _call = self.note.context.store.owned_call();
         match self.repeat_steps(last_try).await {
+            // A failure that is forgotten early makes no job run again.
+            Err(_) if self.is_granted && self.state == JobState::Failed => {}
             Err(error) if self.is_granted => telemetry::not_kept(&error),
             result => return result,
         }

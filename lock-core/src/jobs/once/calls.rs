@@ -146,9 +146,9 @@ impl OncePer {
     ///
     /// - The errors of [`DistributedLock::acquire`](crate::DistributedLock::acquire). A busy lock
     ///   means that the period is not done.
-    /// - [`LockError::Invalid`] for a shared lock, for an unknown time zone, and if the period
-    ///   ended more than half a period ago. It is also returned beyond the limit for
-    ///   [catching up](crate::Period::at).
+    /// - [`LockError::Invalid`] for a shared lock, for a store with `without_stamps`, for an
+    ///   unknown time zone, and if the period ended more than half a period ago. It is also
+    ///   returned beyond the limit for [catching up](crate::Period::at).
     /// - [`LockError::Unsupported`] if the store cannot keep a lock for an arbitrary duration.
     /// - [`LockError::Lost`] if the lock was lost before the job could start.
     /// - [`LockError::TooManyStarts`] at the limit of [`with_max_starts`](Self::with_max_starts).

@@ -17,7 +17,6 @@ use crate::jobs::run::meter::Meter;
 use crate::jobs::run::stop::StopSignal;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
-use crate::telemetry::misuse::Misuse;
 use crate::types::error::LockError;
 
 impl OncePer {
@@ -111,13 +110,6 @@ impl OncePer {
                 Ok(None)
             }
             Found::Room(key) => Ok(Some((guard, key))),
-            Found::NoRoom if self.lock.store().capabilities.watched_expiry => {
-                Err(LockError::invalid(
-                    "once_per",
-                    "with without_stamps, this process does not see that the job's six old notes \
-                     have expired; remove without_stamps",
-                ))
-            }
             Found::NoRoom if period.is_past => Err(LockError::invalid(
                 "period",
                 "a job can catch up on four past periods, until their notes expire; for more, put \
@@ -145,7 +137,9 @@ impl OncePer {
         lock.store().check_any_ttl(lock.key(), "once_per")?;
         self.check_max_starts()?;
         if lock.store().capabilities.watched_expiry {
-            lock.context.misuse.warn(Misuse::JobWithoutTimestamps);
+            let advice = "without the store's timestamps, a new process does not see that the \
+                          old notes of a job have expired; remove without_stamps";
+            return Err(LockError::invalid("once_per", advice));
         }
         let period = self.period()?;
         check_not_over(&period).map(|()| period)
@@ -168,7 +162,7 @@ impl OncePer {
         }
         match self.lock.running_job(Duration::ZERO).await {
             Some(running) if running.is_of(period) => return Err(busy),
-            Some(other) => telemetry::jobs::overdue(&period.to_string(), &other.period),
+            Some(other) => self.log().overdue(&period.to_string(), &other.period),
             None => {}
         }
         record_skip(&self.lock, period, self.report_options());
