@@ -3,7 +3,7 @@
 
 use std::io;
 
-use lock_core::backend::BackendErrorCause::{Credentials, Permission};
+use lock_core::backend::BackendErrorCause::{Credentials, MissingTable, Permission};
 use lock_core::backend::BackendErrorKind::{Permanent, Transient, Unknown};
 use lock_core::backend::{BackendError, BackendErrorKind};
 
@@ -63,10 +63,14 @@ impl From<Failure> for BackendError {
             Failure::Other(error) => return error,
         };
         let (kind, text, advice) = meaning(code);
-        let cause = matches!(code, 1045 | 1698).then_some(Credentials);
+        let cause = match code {
+            1045 | 1698 => Some(Credentials),
+            1146 => Some(MissingTable),
+            _ => permission,
+        };
         Self::new(kind, format!("{text} (error {code})"))
             .with_advice(advice)
-            .with_cause(cause.or(permission))
+            .with_cause(cause)
     }
 }
 

@@ -237,3 +237,20 @@ async fn a_sole_candidate_whose_work_always_fails_retries_once_a_second() {
     timeout(100 * SECOND, work).await.unwrap_err();
     assert!((90..=100).contains(&terms), "{terms}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_candidate_waits_two_minutes_for_a_missing_table() {
+    for (delay, survives) in [(5, true), (110, true), (180, false)] {
+        let store = crate::store();
+        store.fail_until_healed(crate::missing_table());
+        let start = Moment::now();
+        let lock = Locks::new(store.clone())
+            .lock("single")
+            .with_wait(3600 * SECOND);
+        assert!(lock.acquire().await.is_err() && start.elapsed() < SECOND);
+        let mut candidate = candidate(&store);
+        sleep(delay * SECOND).await;
+        store.heal();
+        assert_eq!(candidate.next_term().await.is_some(), survives, "{delay}");
+    }
+}

@@ -72,3 +72,9 @@ const LATENCY: std::time::Duration = std::time::Duration::from_millis(2);
 fn store() -> fencelock::MemoryBackend {
     fencelock::MemoryBackend::new().with_latency(LATENCY)
 }
+
+/// The error of a database on which `fencelock init` has not run yet.
+fn missing_table() -> fencelock::BackendError {
+    fencelock::BackendError::permanent("no table")
+        .with_cause(lock_core::backend::BackendErrorCause::MissingTable)
+}

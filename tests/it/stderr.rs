@@ -206,6 +206,25 @@ async fn a_job_that_an_earlier_run_blocks_is_printed() {
     assert!(job.try_acquire().await.unwrap_err().is_busy());
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_missing_table_is_printed_immediately() {
+    if let Some(child) = child() {
+        let lines = lines_of(child);
+        assert!(lines.iter().all(|line| line.contains("no table")));
+        let expected = [
+            "error: a job could not start",
+            "warning: the store keeps failing",
+        ];
+        return assert_begin_with(&lines, &expected);
+    }
+    let store = MemoryBackend::new();
+    store.fail_until_healed(crate::missing_table());
+    daily(&store).await.spawn(async |_| Ok::<_, LockError>(()));
+    sleep(MINUTE / 600).await;
+    let _candidate = Locks::new(store).election("k").spawn();
+    sleep(MINUTE / 600).await;
+}
+
 #[tokio::test]
 async fn a_full_standard_error_does_not_block_the_runtime() {
     if let Some(mut child) = child() {

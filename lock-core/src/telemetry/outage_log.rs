@@ -19,7 +19,7 @@ pub(crate) struct OutageLog(Mutex<Option<Outage>>);
 
 struct Outage {
     began: Moment,
-    /// Whether a request has failed after [`LONG_OUTAGE`].
+    /// Whether a request has failed after [`LONG_OUTAGE`], or because of a missing table.
     is_long: bool,
     /// The number of retry loops whose last request has failed.
     loops: usize,
@@ -93,7 +93,7 @@ impl Retrying<'_> {
             outage.loops = outage.loops.saturating_add(1);
         }
         let was_long = outage.is_long;
-        outage.is_long = outage.began.elapsed() >= LONG_OUTAGE;
+        outage.is_long |= outage.began.elapsed() >= LONG_OUTAGE || error.is_missing_table();
         let prints = outage.is_long && (!was_long || message.is_some());
         // Unlock before logging, because a subscriber may use locks itself.
         drop(state);

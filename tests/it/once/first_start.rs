@@ -44,6 +44,25 @@ async fn after_a_successful_read_the_first_start_survives_a_rejection_of_two_min
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_first_start_waits_two_minutes_for_a_missing_table() {
+    for (delay, survives) in [(5, true), (110, true), (180, false)] {
+        into_next(Per::Hour, SECOND).await;
+        let store = crate::store();
+        store.fail_until_healed(crate::missing_table());
+        let hourly = job(&Locks::new(store.clone()), Per::Hour);
+        let start = Moment::now();
+        assert!(hourly.acquire().await.is_err() && start.elapsed() < SECOND);
+        let (handle, runs) = counted(&hourly);
+        sleep(delay * SECOND).await;
+        store.heal();
+        sleep(MINUTE).await;
+        assert_eq!(handle.has_ended(), !survives, "{delay}");
+        assert_eq!(runs.load(SeqCst), u32::from(survives));
+        handle.stop();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_early_read_that_panics_or_hangs_neither_ends_nor_delays_the_job() {
     for effect in [Effect::Panic, Effect::HangBefore] {
         into_next(Per::Hour, Duration::ZERO).await;

@@ -141,6 +141,7 @@ impl Candidate {
     ///
     /// A candidate gives up if the store rejects it, for example because of a wrong password:
     /// immediately if the store has never accepted this client, and otherwise after two minutes.
+    /// It always waits that long for a missing table.
     #[must_use]
     pub fn has_ended(&self) -> bool {
         self.state.borrow().has_ended()

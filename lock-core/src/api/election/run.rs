@@ -41,7 +41,7 @@ impl Election {
     /// - Other errors that a retry cannot fix: see
     ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
     ///   the store has accepted this client before, a rejection such as a wrong password is
-    ///   returned only after two minutes.
+    ///   returned only after two minutes. So is a missing table.
     ///
     /// # Cancel safety
     ///

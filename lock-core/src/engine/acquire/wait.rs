@@ -286,8 +286,9 @@ impl<'a> RetryLoop<'a> {
             self.rejections = RejectionTimer::default();
             return Some(Duration::ZERO);
         };
+        let awaits_table = self.acquirer.options.is_candidate() && error.is_missing_table();
         self.rejections
-            .pause_after(error, self.store().has_accepted())
+            .pause_after(error, awaits_table || self.store().has_accepted())
     }
 
     /// Returns the delay before the next attempt according to the caller's options: the polling

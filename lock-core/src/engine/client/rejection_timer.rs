@@ -31,13 +31,9 @@ pub(crate) struct RejectionTimer {
 
 impl RejectionTimer {
     /// Returns the minimum delay before a retry after `error`, or `None` if the caller must give
-    /// up. A permanent error is retried only if `was_accepted` is true, which means that the store
-    /// has processed an attempt of this client before.
-    pub(crate) fn pause_after(
-        &mut self,
-        error: &LockError,
-        was_accepted: bool,
-    ) -> Option<Duration> {
+    /// up. A permanent error is retried only if it `may_pass`, as when the store has processed an
+    /// attempt of this client before.
+    pub(crate) fn pause_after(&mut self, error: &LockError, may_pass: bool) -> Option<Duration> {
         let now = Moment::now();
         if let Some(since) = self.since.take() {
             self.before = self.before.saturating_add(since.until(&now));
@@ -46,7 +42,7 @@ impl RejectionTimer {
             return Some(Duration::ZERO);
         }
         self.since = Some(now);
-        let may_pass = was_accepted && matches!(error, LockError::Backend { .. });
+        let may_pass = may_pass && matches!(error, LockError::Backend { .. });
         (may_pass && self.before < MAX_REJECTION_TIME).then(|| self.backoff.next_pause())
     }
 

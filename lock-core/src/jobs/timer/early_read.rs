@@ -44,12 +44,13 @@ impl EarlyRead {
     /// Whether the first start may retry the permanent `error` after `pause`.
     ///
     /// A store that has served the read may reject the job briefly, as during a restart. But a read
-    /// does not prove that the client may write, so a persistent rejection ends the job.
+    /// does not prove that the client may write, so a persistent rejection ends the job. A
+    /// missing table gets the same time, because a migration may be about to create it.
     pub(super) fn tolerates(&mut self, error: &LockError, pause: Duration) -> bool {
         let has_time = self.rejected_for < MAX_REJECTION_TIME;
         self.rejected_for = self.rejected_for.saturating_add(pause);
         has_time
             && matches!(error, LockError::Backend { .. })
-            && self.has_succeeded.load(Ordering::Relaxed)
+            && (error.is_missing_table() || self.has_succeeded.load(Ordering::Relaxed))
     }
 }

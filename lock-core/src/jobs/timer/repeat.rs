@@ -41,7 +41,8 @@ impl OncePer {
     ///   for an offset or a latest start that does not fit the period, and for a job created by
     ///   [`once_in`](crate::DistributedLock::once_in).
     /// - A permanent error, such as a wrong password, before the store has served this call. Later,
-    ///   the job logs such an error and keeps retrying.
+    ///   the job logs such an error and keeps retrying. A missing table is returned only after two
+    ///   minutes.
     ///
     /// # Cancel safety
     ///

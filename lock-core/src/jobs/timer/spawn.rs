@@ -104,8 +104,8 @@ impl OncePer {
     /// A job that can never run ends, and logs why: see [`JobHandle::ended`]. If the first start is
     /// not due yet, the job reads the store once, and logs an error such as a missing table. After
     /// a successful read, the job retries for two minutes if its first start fails with a permanent
-    /// error. A job that has run before keeps trying after such an error, such as a wrong password,
-    /// and logs it.
+    /// error. It always does so for a missing table. A job that has run before keeps trying after a
+    /// permanent error, such as a wrong password, and logs it.
     ///
     /// Without a tracing subscriber, the job prints its failures to standard error, each at most
     /// once a minute. That output never includes the body's error, which may contain secrets.

@@ -294,6 +294,12 @@ impl LockError {
             _ => false,
         }
     }
+
+    /// Whether the table of the locks does not exist. A migration may be about to create it.
+    pub(crate) fn is_missing_table(&self) -> bool {
+        matches!(self, Self::Backend { source, .. }
+            if source.known_cause() == Some(BackendErrorCause::MissingTable))
+    }
 }
 
 /// Why a lock was lost.
