@@ -11,11 +11,13 @@ impl MysqlBackend {
     /// own transaction, with any MySQL client library. For `lock`, pass `guard.loss()`, or
     /// `term.loss()` for the leader of an election.
     ///
-    /// This method returns a `CheckStatement`. Run the SQL from its `sql` method in your
-    /// transaction, and pass the text that the SQL returns to its `verdict` method. If `verdict`
-    /// returns `Ok`, no other holder gets the lock before the transaction ends. If the checked lock
-    /// is a read lock, no writer gets the lock until then. The transaction must run on the server
-    /// that stores the locks.
+    /// If the statement succeeds, no other holder gets the lock before the transaction ends. If the
+    /// checked lock is a read lock, no writer gets the lock until then. The transaction must run on
+    /// the server that stores the locks.
+    ///
+    /// If the lock is lost, the statement fails in any `sql_mode` with error 1690 (value out of
+    /// range), whose message contains `the lock is lost`. The server keeps the transaction open
+    /// after that error, so roll it back. Most clients do that when you drop the transaction.
     ///
     /// Run the SQL that checks the lock **just before `COMMIT`**. The check locks the entry's row
     /// until the transaction ends. Renewals fail during that time, so the holder could lose the
@@ -24,8 +26,7 @@ impl MysqlBackend {
     /// If you release the lock while its row is locked, the call returns an error after 1 s. The
     /// release continues in the background, and completes after the transaction has ended.
     ///
-    /// A semaphore cannot be checked: `CheckStatement::verdict` returns [`LockError::Unsupported`]
-    /// for it.
+    /// A semaphore cannot be checked. The statement fails for it too, with a message that says so.
     ///
     /// If MariaDB's `innodb_snapshot_isolation` is on, use the isolation level `READ COMMITTED` for
     /// the transaction that checks the lock. Otherwise the check fails with error 1020 if the lock
@@ -47,14 +48,13 @@ impl MysqlBackend {
     /// # struct Transaction;
     /// # impl Transaction {
     /// #     async fn execute(&self, _: &str) -> Result<(), Error> { Ok(()) }
-    /// #     async fn query_text(&self, _: &str) -> Result<String, Error> { Ok(String::new()) }
     /// #     async fn commit(self) -> Result<(), Error> { Ok(()) }
     /// # }
     /// # async fn doc(backend: MysqlBackend, transaction: Transaction, guard: LockGuard)
     /// # -> Result<(), Error> {
     /// transaction.execute("UPDATE account SET balance = balance + 1").await?;
     /// let check = backend.check_statement(guard.loss())?;
-    /// check.verdict(&transaction.query_text(check.sql()).await?)?;
+    /// transaction.execute(check.sql()).await?;
     /// transaction.commit().await?;
     /// # Ok(()) }
     /// ```
@@ -71,21 +71,37 @@ impl MysqlBackend {
         let number = |path| format!("CAST({} AS UNSIGNED)", field(path));
         let (first, last) = (number("tokens[0]"), number("tokens[1]"));
         // An exclusive holder has no limit in the record. So after the readers' limit is removed,
-        // any remaining digit is the limit of a semaphore.
+        // any remaining digit is the limit of a semaphore. The replacement is a space, because an
+        // empty string is `NULL` in MariaDB's mode `EMPTY_STRING_IS_NULL`.
         let limits = format!(
-            "REPLACE({}, '{UNLIMITED}', '')",
+            "REPLACE({}, '{UNLIMITED}', ' ')",
             field("holders[*].at_most")
         );
+        let lost = fail_with("the lock is lost");
+        let counted = fail_with("a semaphore cannot be checked in a transaction");
         CheckStatement::new(lock, |token| {
             let token = token.get();
             // `MAX` returns a row even if the lock has none.
-            format!(
-                "SELECT IFNULL(MAX(CASE WHEN ends <= {NOW} OR JSON_LENGTH({}) = 0 THEN 'absent' \
+            let query = format!(
+                "SELECT CASE MAX(CASE WHEN ends <= {NOW} OR JSON_LENGTH({}) = 0 THEN 'absent' \
                  WHEN NOT IFNULL({token} BETWEEN {first} AND {last}, FALSE) THEN 'taken' \
-                 WHEN {limits} REGEXP '[0-9]' THEN 'counted' ELSE 'held' END), 'absent') AS verdict \
+                 WHEN {limits} REGEXP '[0-9]' THEN 'counted' ELSE 'held' END) \
+                 WHEN 'held' THEN 'held' WHEN 'counted' THEN {counted} ELSE {lost} END AS verdict \
                  FROM `{database}`.{table} WHERE name = {name} LOCK IN SHARE MODE",
                 field("holders")
-            )
+            );
+            // The server evaluates a derived table of one row before it sends the result's header.
+            // A later error would be part of the rows, which a client may discard unread.
+            format!("SELECT verdict FROM ({query}) AS checked")
         })
     }
+}
+
+/// Returns an SQL expression whose evaluation fails with an error that contains `message`.
+///
+/// A `SELECT` cannot use `SIGNAL`, and a bad cast is only a warning. An integer overflow is an
+/// error in any `sql_mode`, and its message prints the expression. `COUNT(*)` keeps the optimizer
+/// from evaluating the expression as a constant.
+fn fail_with(message: &str) -> String {
+    format!("~0 + (LENGTH('{message}') + COUNT(*))")
 }

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use lock_core::backend::{BackendError, BackendErrorKind};
-use lock_core::{CheckStatement, LockError, LockGuard, LossHandle, Term};
+use lock_core::{CheckStatement, FencingToken, LockError, LockGuard, LossHandle, Term};
 use tokio_postgres::{Client, IsolationLevel, Transaction};
 
 use crate::backend::PostgresBackend;
 use crate::client::{failure, query};
 use crate::statement::Argument::Number;
-use crate::statement::{self, Layout, Preamble};
+use crate::statement::{self, Argument, Layout, Preamble};
 
 /// The lock that [`begin_checked`](PostgresBackend::begin_checked) or
 /// [`check_statement`](PostgresBackend::check_statement) checks, with settings for the transaction.
@@ -217,7 +217,10 @@ impl PostgresBackend {
         lock: impl Into<LockCheck>,
     ) -> Result<S::Transaction, LockError> {
         let check = lock.into();
-        let (statement, key) = (self.statement_for(&check)?, check.lock.key());
+        let key = check.lock.key();
+        let statement = CheckStatement::new(check.lock.clone(), |token| {
+            self.verdict_query(&check, token)
+        })?;
         let checked = async {
             let mut transaction = source.begin().await?;
             if let Some(set_isolation) = check.set_isolation() {
@@ -243,8 +246,12 @@ impl PostgresBackend {
 
     /// Returns an SQL statement that checks, inside a transaction, that the lock is still held. Use
     /// it with a client that [`begin_checked`](Self::begin_checked) does not support, such as
-    /// diesel or sea-orm. The returned value also has a method that evaluates the statement's
-    /// result. The statement has the same effects as in `begin_checked`, including the idle limit.
+    /// diesel or sea-orm. The statement has the same effects as in `begin_checked`, including the
+    /// idle limit.
+    ///
+    /// The statement fails with SQLSTATE 22P02 if the lock is lost or is a semaphore, which aborts
+    /// the transaction. The message for a loss is
+    /// `invalid input syntax for type integer: "the lock is lost: <key>"`.
     ///
     /// Run the statement that checks the lock **first in the transaction**. At isolation levels
     /// above `READ COMMITTED`, an earlier statement fixes the transaction's database snapshot, so
@@ -266,7 +273,7 @@ impl PostgresBackend {
     /// # client.batch_execute("CREATE TABLE account AS SELECT 0 AS balance").await?;
     /// let transaction = client.transaction().await?;
     /// let check = backend.check_statement(&guard)?;
-    /// check.verdict(transaction.query_one(check.sql(), &[]).await?.get("verdict"))?;
+    /// transaction.execute(check.sql(), &[]).await?;
     /// transaction.execute("UPDATE account SET balance = balance + 1", &[]).await?;
     /// transaction.commit().await?;
     /// # Ok(()) }
@@ -285,17 +292,28 @@ impl PostgresBackend {
             let error = BackendError::new(BackendErrorKind::Unsupported, what);
             return Err(LockError::from_backend(check.lock.key(), error));
         }
-        self.statement_for(&check)
+        CheckStatement::new(check.lock.clone(), |token| {
+            let query = self.verdict_query(&check, token);
+            let key = Argument::from(check.lock.key());
+            // Plain SQL cannot raise an error, but a failed cast prints its input. That input must
+            // depend on `verdict`, because the planner evaluates constants even in unused branches.
+            format!(
+                "SELECT CASE verdict WHEN 'held' THEN verdict ELSE (CASE verdict \
+                 WHEN 'counted' THEN 'a semaphore cannot be checked in a transaction: ' \
+                 ELSE 'the lock is lost: ' END || encode({key}, 'escape'))::int::text \
+                 END AS verdict FROM ({query}) AS checked"
+            )
+        })
     }
 
-    fn statement_for(&self, check: &LockCheck) -> Result<CheckStatement, LockError> {
-        CheckStatement::new(check.lock.clone(), |token| {
-            // A token beyond `i64::MAX` is from another store, so use one that matches no row.
-            let token = token.get().try_into().unwrap_or(-1);
-            let (key, idle) = (check.lock.key(), check.idle_milliseconds());
-            let database = &self.store.database;
-            let text = database.text(&statement::CHECKED, Layout::Unmigrated);
-            text.with_arguments(Preamble::None, &[key.into(), Number(token), Number(idle)])
-        })
+    /// Returns the query that locks the row and sets the idle limit. It reports a loss in its
+    /// column `verdict` without failing, so that `begin_checked` gets the reason as a value.
+    fn verdict_query(&self, check: &LockCheck, token: FencingToken) -> String {
+        // A token beyond `i64::MAX` is from another store, so use one that matches no row.
+        let token = token.get().try_into().unwrap_or(-1);
+        let (key, idle) = (check.lock.key(), check.idle_milliseconds());
+        let database = &self.store.database;
+        let text = database.text(&statement::CHECKED, Layout::Unmigrated);
+        text.with_arguments(Preamble::None, &[key.into(), Number(token), Number(idle)])
     }
 }

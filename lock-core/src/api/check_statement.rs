@@ -4,34 +4,33 @@ use crate::api::loss_handle::LossHandle;
 use crate::fencing::FencingToken;
 use crate::types::error::{LockError, LossReason};
 
-/// A SQL statement that checks a lock inside a transaction of the application, and a method that
-/// interprets its result. It works with any client, such as diesel or sea-orm.
+/// A SQL statement that checks a lock inside a transaction of the application. It works with any
+/// client, such as diesel or sea-orm.
+///
+/// The statement fails if the lock is lost, and your client returns the server's error, whose
+/// message contains `the lock is lost`. It also fails for a permit of a semaphore, which cannot be
+/// checked. Roll the transaction back after an error.
 ///
 /// `PostgresBackend::check_statement` and `MysqlBackend::check_statement` return one, and say where
 /// in the transaction it belongs.
-///
-/// **Warning:** the statement does not fail if the lock is lost. Commit only if
-/// [`verdict`](Self::verdict) returns `Ok`.
 ///
 /// ```no_run
 /// # use lock_core::CheckStatement;
 /// # struct Transaction;
 /// # impl Transaction {
-/// #     async fn query_text(&self, sql: &str) -> std::io::Result<String> { Ok(sql.to_owned()) }
 /// #     async fn execute(&self, sql: &str) -> std::io::Result<()> { Ok(()) }
 /// #     async fn commit(self) -> std::io::Result<()> { Ok(()) }
 /// # }
 /// # async fn doc(check: CheckStatement, transaction: Transaction)
 /// # -> Result<(), Box<dyn std::error::Error>> {
 /// // `check` is from `backend.check_statement(&guard)`. This is the order for PostgreSQL.
-/// let answer = transaction.query_text(check.sql()).await?;
-/// check.verdict(&answer)?;
+/// transaction.execute(check.sql()).await?;
 /// transaction.execute("UPDATE account SET balance = balance + 1").await?;
 /// transaction.commit().await?;
 /// # Ok(()) }
 /// ```
 #[derive(Debug, Clone)]
-#[must_use = "run the statement, and pass its result to `verdict`"]
+#[must_use = "the lock is not checked until you run `sql()` in your transaction"]
 pub struct CheckStatement {
     lock: LossHandle,
     sql: String,
@@ -41,8 +40,12 @@ impl CheckStatement {
     /// Creates a check, for authors of backends. `sql` builds the statement from the lock's fencing
     /// token.
     ///
-    /// The statement must keep other holders out until its transaction ends. It returns `held`,
-    /// `counted` for a semaphore, `taken` if the lock has another holder, or `absent`.
+    /// The statement must keep other holders out until its transaction ends. It returns `held`, and
+    /// fails if the lock is lost or is a semaphore.
+    ///
+    /// If only the backend itself runs the statement and calls [`verdict`](Self::verdict), the
+    /// statement can return the reason instead of failing: `counted` for a semaphore, `taken` if
+    /// the lock has another holder, or `absent`.
     ///
     /// # Errors
     ///
@@ -63,20 +66,21 @@ impl CheckStatement {
         }
     }
 
-    /// Returns a single `SELECT` without parameters. Its result is one row, whose first column is
-    /// the text column `verdict`.
+    /// Returns a single `SELECT` without parameters. If it succeeds, its result is one row, whose
+    /// first column is the text column `verdict`.
     #[must_use]
     pub fn sql(&self) -> &str {
         &self.sql
     }
 
-    /// Decides whether the transaction may commit. Pass the first column of the statement's row.
+    /// Interprets the first column of the statement's row, and also checks the guard's own state.
+    /// This call is optional: the statement alone protects the transaction.
     ///
     /// # Errors
     ///
-    /// - [`LockError::Lost`] if the lock is lost, or is not in the table of this statement.
-    /// - [`LockError::Unsupported`] for a semaphore.
-    /// - [`LockError::Invalid`] for a text that the statement never returns.
+    /// - [`LockError::Lost`] if the guard has lost its lock, or for `taken` and `absent`.
+    /// - [`LockError::Unsupported`] for `counted`.
+    /// - [`LockError::Invalid`] for any other text than these and `held`.
     pub fn verdict(&self, answer: &str) -> Result<(), LockError> {
         let (lock, key) = (&self.lock, self.lock.key());
         match answer {

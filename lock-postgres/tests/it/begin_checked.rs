@@ -262,19 +262,10 @@ async fn any_client_runs_the_statement_in_the_schema_of_the_locks_with_its_idle_
     frozen.commit().await.unwrap_err();
 
     // The holder was paused before its check.
-    let error = check
-        .verdict(server.sql(check.sql()).split('|').next().unwrap())
-        .unwrap_err();
-    assert!(
-        matches!(
-            error,
-            LockError::Lost {
-                reason: LossReason::Taken,
-                ..
-            }
-        ),
-        "{error}"
-    );
+    let client = connect(&server.url()).await;
+    let error = client.execute(check.sql(), &[]).await.unwrap_err();
+    let message = error.as_db_error().unwrap().message();
+    assert!(message.contains("the lock is lost: k"), "{message}");
     let serializable = LockCheck::from(&next).with_isolation(IsolationLevel::Serializable);
     let error = backend.check_statement(serializable).unwrap_err();
     assert!(matches!(error, LockError::Unsupported { .. }), "{error}");

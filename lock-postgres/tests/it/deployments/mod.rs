@@ -29,8 +29,9 @@ mod sqlx_0_9 {
 
 use std::sync::Arc;
 
-use lock_core::{BackendErrorKind, LockBackend as _, Locks};
+use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _, LockGuard, Locks};
 use lock_postgres::PostgresBackend;
+use lock_postgres::tokio_postgres::error::SqlState;
 use lock_postgres::tokio_postgres::types::Type;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 
@@ -97,6 +98,47 @@ async fn a_login_that_a_pooler_refuses_is_permanent() {
     round_trip(&client_of(&url("right")).await).await;
     let error = PostgresBackend::connect(url("wrong")).await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+}
+
+#[tokio::test]
+async fn a_lost_lock_or_a_semaphore_fails_the_check_statement_and_nothing_is_committed() {
+    let (server, backend) = server_and_client().await;
+    server.sql("CREATE TABLE account AS SELECT 0 AS balance");
+    let pooler = PgBouncer::start(&server);
+    let locks = Locks::new(backend.clone()).with_ttl(TTL);
+    for (url, balance) in [(server.url(), "2"), (pooler.url(), "4")] {
+        // Ignores the statement's row, and commits even after its error.
+        let deposit = async |guard: &LockGuard| {
+            let check = backend.check_statement(guard).unwrap();
+            let mut client = connect(&url).await;
+            let transaction = client.transaction().await.unwrap();
+            let update = "UPDATE account SET balance = balance + 1";
+            transaction.batch_execute(update).await.unwrap();
+            let checked = transaction.query_typed(check.sql(), &[]).await;
+            transaction.commit().await.unwrap();
+            checked.map(drop)
+        };
+        let assert_fails = async |guard: &LockGuard, expected: &str| {
+            let error = deposit(guard).await.unwrap_err();
+            assert_eq!(error.code(), Some(&SqlState::INVALID_TEXT_REPRESENTATION));
+            let message = error.as_db_error().unwrap().message();
+            assert!(message.contains(expected), "{message}");
+        };
+        let lock = locks.lock(format!("'é\0{balance}"));
+        let guard = lock.acquire().await.unwrap();
+        deposit(&guard).await.unwrap();
+        backend.force_release(guard.key()).await.unwrap();
+        assert_fails(&guard, "the lock is lost").await;
+        let rival = Locks::new(backend.clone()).with_ttl(TTL);
+        let reader = rival.lock(guard.key().as_str()).shared();
+        let reader = reader.acquire().await.unwrap();
+        assert_fails(&guard, "the lock is lost").await;
+        deposit(&reader).await.unwrap();
+        let semaphore = locks.lock(("semaphore", balance)).at_most(2);
+        let permit = semaphore.acquire().await.unwrap();
+        assert_fails(&permit, "a semaphore cannot be checked").await;
+        assert_eq!(server.sql("SELECT balance FROM account"), balance);
+    }
 }
 
 #[tokio::test]

@@ -164,6 +164,26 @@ async fn locks_work_on_a_session_of_a_pooler_that_an_earlier_client_has_used() {
 }
 
 #[tokio::test]
+async fn the_check_statement_fails_once_the_lock_is_lost() {
+    let (server, backend) = server_and_client().await;
+    let pooler = PgBouncer::start(&server);
+    for url in [server.url(), pooler.url()] {
+        let guard = lock(&backend).acquire().await.unwrap();
+        // sqlx 0.9 accepts a plain string only if it is static.
+        let check = backend.check_statement(&guard).unwrap();
+        let sql: &'static str = check.sql().to_owned().leak();
+        let pool = pool(&url);
+        let mut transaction = pool.begin().await.unwrap();
+        transaction.execute(sql).await.unwrap();
+        transaction.commit().await.unwrap();
+        backend.force_release(guard.key()).await.unwrap();
+        let mut transaction = pool.begin().await.unwrap();
+        let error = transaction.execute(sql).await.unwrap_err();
+        assert!(error.to_string().contains("the lock is lost"), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn a_checked_transaction_commits_only_under_its_lock() {
     let (server, _) = server_and_client().await;
     server.sql("CREATE TABLE account AS SELECT 0 AS balance");
