@@ -66,7 +66,7 @@ groups:
         expr: increase(fencelock_slow_requests_total[10m]) > 0
         labels: {severity: warning}
         annotations:
-          summary: "The store is slow for {{ $labels.instance }}, so locks may soon be lost"
+          summary: "The store is slow for {{ $labels.instance }}, or its runtime was blocked"
 
       - alert: FencelockQuorumMemberFailing
         expr: increase(fencelock_quorum_failures_total[10m]) > 0

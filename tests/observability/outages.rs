@@ -1,5 +1,7 @@
 //! Retries that go on for long report the first error and the recovery.
 
+use std::time::Duration;
+
 use fencelock::{BackendError, Locks, MemoryBackend, Per, Period};
 use lock_testkit::{Effect, Op, Scripted};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
@@ -94,6 +96,26 @@ async fn a_waiter_tells_once_that_it_has_no_wakeups() {
     for line in ["wake-ups fail", "wake-ups work again"] {
         assert_eq!(log.text().matches(line).count(), 1, "{}", log.text());
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_blocked_runtime_is_named_as_a_cause_of_a_slow_request() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let (log, store) = (Log::default(), Scripted::honest());
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let latency = Duration::from_millis(1);
+    store.on(Op::Acquire).next(Effect::DelayAfter(latency));
+    let lock = Locks::new(store).lock("k");
+    // The clock jumps while the request is in flight, as it does for a blocked runtime.
+    let block = tokio::time::advance(Duration::from_millis(1500));
+    let (guard, ()) = tokio::join!(biased; lock.acquire(), block);
+    assert!(guard.unwrap().is_held());
+    let causes = "the store is slow, or the runtime was blocked";
+    let warnings = warnings(&log);
+    assert!(
+        matches!(&warnings[..], [line] if line.starts_with(causes)),
+        "{warnings:?}"
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -278,11 +278,18 @@ pub(crate) fn member_failed(member: &str, error: &BackendError, warns: bool) {
 }
 
 /// A request was slow, or has timed out. `is_first`: the store did not count as slow before.
+///
+/// The latency ends when the request's task is polled, so it includes any time for which the
+/// runtime was blocked.
 pub(crate) fn slow_request(latency: Duration, is_first: bool) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         if is_first {
-            tracing::warn!(target: "fencelock", ?latency, "the store is slow");
+            tracing::warn!(
+                target: "fencelock",
+                ?latency,
+                "the store is slow, or the runtime was blocked"
+            );
         }
         #[cfg(feature = "metrics")]
         metric!(counter("fencelock_slow_requests_total").increment(1));
