@@ -1,6 +1,7 @@
 //! A web shop with a lock for each order, a leader's loop, a daily job and a graceful stop:
-//! `cargo run --features files,tracing --example service`. `LOCK_URL` names the store, and
-//! `ADDRESS` the address to listen on. `/metrics` has the series for `service/alerts.yaml`.
+//! `LOCK_URL=file:///tmp/shop-locks cargo run --features files,tracing --example service`.
+//! `LOCK_URL` names the store, and `ADDRESS` the address to listen on. `/metrics` has the series
+//! for `service/alerts.yaml`.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
 use std::{env, error::Error, process::ExitCode, time::Duration};
@@ -8,7 +9,7 @@ use std::{env, error::Error, process::ExitCode, time::Duration};
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
 use axum::{Router, http::StatusCode};
-use fencelock::{FencingToken, FileBackend, JobHandle, LockError, Locks, Per, Term};
+use fencelock::{FencingToken, JobHandle, LockError, Locks, Per, Term};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, signal, sync::watch};
 use tracing_subscriber::filter::LevelFilter;
@@ -47,16 +48,12 @@ pub fn record_metrics() -> Result<PrometheusHandle, Box<dyn Error>> {
     Ok(metrics)
 }
 
-/// Connects to the store of `LOCK_URL`. Without that variable, the locks are in files.
+/// Connects to the store of `LOCK_URL`. There is no default, because replicas that fall back to a
+/// local store would not exclude each other.
 pub async fn connect() -> Result<Locks, Box<dyn Error>> {
-    let locks = match env::var("LOCK_URL") {
-        Err(env::VarError::NotPresent) => {
-            let directory = env::temp_dir().join("shop-locks");
-            eprintln!("LOCK_URL is not set: using {directory:?}, for this machine only");
-            Locks::new(FileBackend::open(directory).await?)
-        }
-        url => fencelock::connect(url?).await?,
-    };
+    let url = env::var("LOCK_URL")
+        .map_err(|_| "set LOCK_URL to the store that all replicas share, such as redis://host")?;
+    let locks = fencelock::connect(url).await?;
     Ok(locks.with_prefix("shop:").with_process_label())
 }
 

@@ -2,7 +2,7 @@
 //!
 //! ```sh
 //! # One process, with locks in memory:
-//! cargo run --example shop
+//! LOCK_URL=memory:// cargo run --example shop
 //! # Several processes, on files, redis-rs, fred or PostgreSQL. They must also share a directory:
 //! export LOCK_SHOP_DIR=/tmp/shop
 //! LOCK_URL=file:///tmp/shop/locks PORT=3000 cargo run --features files --example shop
@@ -78,7 +78,7 @@ Environment:
   LOCK_URL         redis://.., valkey://.. or postgres://.. for locks on a server, and
                    fred+redis://.. to use fred. file:///directory for the processes of
                    this machine. Three or five URLs, with spaces between them, for a
-                   quorum. Default: locks in memory, for one process
+                   quorum. memory:// for a single process. Required
   LOCK_SHOP_DIR    the directory for payments, stock and sales. Default: a new
                    directory, removed at the end
   LOCK_SHOP_STOCK  the initial stock of each product. Default: 100
@@ -158,8 +158,9 @@ fn arguments() -> Result<Option<bool>, lexopt::Error> {
 
 /// Connects at the first call, so that the shop can start before its servers.
 async fn connect() -> Result<Locks, Box<dyn Error + Send + Sync>> {
-    let url = std::env::var_os("LOCK_URL").unwrap_or_else(|| "memory://".into());
-    let store = Connector::new(url.to_string_lossy()).connect_lazy()?;
+    let url = std::env::var("LOCK_URL")
+        .map_err(|_| "set LOCK_URL to the store of the locks, or to memory:// for one process")?;
+    let store = Connector::new(url).connect_lazy()?;
     // In production, a migration does this. A server that is down now must be set up already.
     if let Err(error) = store.set_up().await {
         eprintln!("{error}");

@@ -2,12 +2,12 @@
 #
 #     docker build --file examples/service/Dockerfile --tag shop:1 .
 FROM rust:1-bookworm AS build
-# The features of your stores, such as `redis,tls` or `postgres,tls`.
-ARG STORES=kubernetes-client
+# The features of the store that LOCK_URL names, such as `postgres,tls` or `files`.
+ARG STORES=redis,tls
 WORKDIR /source
 COPY . .
 RUN cargo build --release --locked --package fencelock --example service \
-    --features "files,tracing,$STORES"
+    --features "tracing,$STORES"
 
 FROM debian:bookworm-slim
 # The CA certificates, for a store with TLS.

@@ -259,8 +259,7 @@
 //!
 //! [One whole service](crate::guide::service) explains this program and the five files after it.
 //!
-#![cfg_attr(feature = "files", doc = "```no_run")]
-#![cfg_attr(not(feature = "files"), doc = "```text")]
+#![doc = "```no_run"]
 #![doc = include_str!("../../examples/service.rs")]
 #![doc = "```"]
 //!

@@ -67,7 +67,7 @@ fn one_replica_leads_until_ctrl_c_and_the_report_is_sent_once() {
     assert!(standby.tokens().first() > leader.tokens().last());
 
     standby.stop("TERM");
-    let mut restarted = shop.start(None);
+    let mut restarted = shop.start();
     eventually_blocking("the new replica leads", || restarted.tokens().len() > 1);
     restarted.stop("TERM");
     assert!(shop.holder("outbox").is_none());
@@ -96,7 +96,7 @@ fn a_second_payment_gets_409_from_the_other_replica() {
 #[test]
 fn a_stop_finishes_a_payment_whose_client_has_disconnected() {
     let shop = Shop::new(LONG_TTL);
-    let mut replica = shop.start(None);
+    let mut replica = shop.start();
     drop(replica.begin_payment(7));
     replica.stop("INT");
     assert_eq!(replica.lines_after("charged order "), ["7"]);
@@ -106,7 +106,7 @@ fn a_stop_finishes_a_payment_whose_client_has_disconnected() {
 #[test]
 fn a_stalled_client_does_not_block_the_stop() {
     let shop = Shop::new(LONG_TTL);
-    let mut replica = shop.start(None);
+    let mut replica = shop.start();
     let mut stalled = TcpStream::connect(replica.address().unwrap()).unwrap();
     stalled.write_all(b"POST /orders/1/pay").unwrap();
     // The server reads that half of a request meanwhile.
@@ -195,6 +195,22 @@ fn an_error_of_the_service_is_printed_as_a_sentence() {
     assert!(text.starts_with("error: ") && !text.contains('{'), "{text}");
 }
 
+#[tokio::test]
+async fn the_service_does_not_start_without_a_url() {
+    if std::env::var_os(TTL).is_some() {
+        let error = example::connect().await.unwrap_err();
+        return assert!(error.to_string().contains("LOCK_URL"), "{error}");
+    }
+    let name = "service::the_service_does_not_start_without_a_url";
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", name])
+        .env(TTL, "1")
+        .env_remove("LOCK_URL")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 fn send_signal(signal: &str, process: u32) {
     let kill = format!("kill -s {signal} {process}");
     let kill = Command::new("sh").args(["-c", &kill]).status();
@@ -213,33 +229,27 @@ impl Shop {
         Self { directory, ttl }
     }
 
-    /// The URL of the files that a replica uses without `LOCK_URL`.
     fn url(&self) -> String {
         format!("file://{}/shop-locks", self.directory.path().display())
     }
 
-    /// Starts a leader without `LOCK_URL`, and then a standby that finds the same files by it.
+    /// Starts a leader, and then a standby.
     fn start_two(&self) -> [Replica; 2] {
-        let leader = self.start(None);
+        let leader = self.start();
         eventually_blocking("the first replica leads", || !leader.tokens().is_empty());
-        [leader, self.start(Some(self.url()))]
+        [leader, self.start()]
     }
 
-    fn start(&self, url: Option<String>) -> Replica {
+    fn start(&self) -> Replica {
         let output = NamedTempFile::new_in(&self.directory).unwrap();
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["--exact", "service::a_replica", "--nocapture"])
             .env(TTL, self.ttl.to_string())
+            .env("LOCK_URL", self.url())
             .env("ADDRESS", "127.0.0.1:0")
             .stdin(Stdio::piped())
             .stdout(File::create(&output).unwrap());
-        match url {
-            Some(url) => command.env("LOCK_URL", url),
-            None => command
-                .env_remove("LOCK_URL")
-                .env("TMPDIR", self.directory.path()),
-        };
         let child = command.spawn().unwrap();
         let replica = Replica { child, output };
         eventually_blocking("the replica listens", || replica.address().is_some());

@@ -44,12 +44,28 @@ async fn a_server() {
     }
 }
 
+#[tokio::test]
+async fn the_shop_does_not_start_without_a_url() {
+    if std::env::var_os("LOCK_SHOP_SERVER").is_some() {
+        let result = timeout(PATIENCE, example::serve(false)).await;
+        let error = result.unwrap().unwrap_err();
+        return assert!(error.to_string().contains("LOCK_URL"), "{error}");
+    }
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--exact", "shop::the_shop_does_not_start_without_a_url"])
+        .envs([("LOCK_SHOP_SERVER", WITH_LOCK), ("PORT", "0")])
+        .env_remove("LOCK_URL")
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
 // Every route.
 
 #[tokio::test]
 async fn every_route_is_served_free_and_busy_in_memory() {
     let shop = Shop::new();
-    let server = shop.start(None, LONG, WITH_LOCK);
+    let server = shop.start("memory://", LONG, WITH_LOCK);
     every_route(&server, &server).await;
 }
 
@@ -78,7 +94,7 @@ async fn every_route_is_served_free_and_busy_on_postgresql_by_two_processes() {
 async fn every_route_is_served_free_and_busy_on_files_by_two_processes() {
     let shop = Shop::new();
     let url = format!("file://{}/locks", shop.directory.path().display());
-    let [one, other] = [(); 2].map(|()| shop.start(Some(url.clone()), LONG, WITH_LOCK));
+    let [one, other] = [(); 2].map(|()| shop.start(&url, LONG, WITH_LOCK));
     every_route(&one, &other).await;
     shop.assert_payments(&["7"]);
     assert_eq!((shop.stock("mug"), shop.sold("mug")), (97, 3));
@@ -87,8 +103,8 @@ async fn every_route_is_served_free_and_busy_on_files_by_two_processes() {
 /// `url` is the value of `LOCK_URL`. At the end, `server` is dropped, which stops it.
 async fn every_route_by_two_processes(url: String, server: impl Sized) {
     let shop = Shop::new();
-    let one = shop.start(Some(url.clone()), LONG, WITH_LOCK);
-    let other = shop.start(Some(url), LONG, WITH_LOCK);
+    let one = shop.start(&url, LONG, WITH_LOCK);
+    let other = shop.start(&url, LONG, WITH_LOCK);
     every_route(&one, &other).await;
     shop.assert_payments(&["7"]);
     assert_eq!((shop.stock("mug"), shop.sold("mug")), (97, 3));
@@ -302,7 +318,7 @@ async fn no_order_is_paid_twice_by_200_requests_to_a_process_on_each_client() {
 
 async fn no_order_is_paid_twice(urls: [fn(&RedisServer) -> String; 2]) {
     let (shop, redis) = (Shop::new(), RedisServer::start());
-    let servers = urls.map(|url| shop.start(Some(url(&redis)), 20, WITH_LOCK));
+    let servers = urls.map(|url| shop.start(&url(&redis), 20, WITH_LOCK));
     let orders: Vec<_> = (0..20).map(|order| order.to_string()).collect();
     // Ten times each, one after the other, so that both servers are asked for each.
     let requests = (0..10).flat_map(|_| {
@@ -342,7 +358,7 @@ async fn no_more_than_the_stock_is_sold_while_one_of_three_lock_servers_is_down(
 
 async fn no_more_than_the_stock_is_sold(urls: String) {
     let shop = Shop::new();
-    let servers = [0, 1].map(|_| shop.start(Some(urls.clone()), 5, WITH_LOCK));
+    let servers = [0, 1].map(|_| shop.start(&urls, 5, WITH_LOCK));
     let requests = vec!["inventory/decrease/mug?quantity=1".to_owned(); 200];
     let replies = rush([&servers[0], &servers[1]], requests).await;
     let sold = replies
@@ -362,7 +378,7 @@ async fn no_more_than_the_stock_is_sold(urls: String) {
 async fn without_locks_orders_are_paid_twice_and_too_much_is_sold() {
     let (shop, redis) = (Shop::new(), RedisServer::start());
     // Long enough for all requests to read before one of them writes, also on a busy machine.
-    let servers = [0, 1].map(|_| shop.start(Some(redis.url()), LONG, WITHOUT_LOCK));
+    let servers = [0, 1].map(|_| shop.start(&redis.url(), LONG, WITHOUT_LOCK));
     let mut requests = vec!["inventory/decrease/mug?quantity=20".to_owned(); 20];
     requests.extend(vec!["process-payment/7".to_owned(); 20]);
     rush([&servers[0], &servers[1]], requests).await;
@@ -374,8 +390,8 @@ async fn without_locks_orders_are_paid_twice_and_too_much_is_sold() {
 #[tokio::test]
 async fn another_process_can_take_over_from_a_killed_one_after_the_ttl() {
     let (shop, redis) = (Shop::new(), RedisServer::start());
-    let mut killed = shop.start(Some(redis.url()), 60_000, WITH_LOCK);
-    let other = shop.start(Some(redis.url()), 20, WITH_LOCK);
+    let mut killed = shop.start(&redis.url(), 60_000, WITH_LOCK);
+    let other = shop.start(&redis.url(), 20, WITH_LOCK);
     // Connects, which may take several attempts on a busy machine. The next request has only one.
     killed.get("locks/payment:7").await;
     let address = killed.address.clone();
@@ -393,7 +409,7 @@ async fn another_process_can_take_over_from_a_killed_one_after_the_ttl() {
 #[tokio::test]
 async fn a_payment_whose_lock_is_lost_is_cancelled() {
     let (shop, redis) = (Shop::new(), RedisServer::start());
-    let server = shop.start(Some(redis.url()), 60_000, WITH_LOCK);
+    let server = shop.start(&redis.url(), 60_000, WITH_LOCK);
     let (reply, _) = tokio::join!(server.post("process-payment/7"), async {
         server.wait_until_held("payment:7").await;
         redis.cli(&["DEL", "payment:7"])
@@ -413,7 +429,7 @@ async fn a_process_that_stops_finishes_its_requests_and_releases_its_locks() {
 
 async fn stopped_by(signal: &str) {
     let (shop, redis) = (Shop::new(), RedisServer::start());
-    let mut server = shop.start(Some(redis.url()), LONG, WITH_LOCK);
+    let mut server = shop.start(&redis.url(), LONG, WITH_LOCK);
     let (reply, ()) = tokio::join!(server.post("process-payment/7"), async {
         server.wait_until_held("payment:7").await;
         let kill = format!("kill {signal} {}", server.pid);

@@ -25,7 +25,7 @@ impl Shop {
     }
 
     /// Starts a process. Each piece of its work takes `work` milliseconds.
-    pub(super) fn start(&self, url: Option<String>, work: u64, locks: &str) -> Server {
+    pub(super) fn start(&self, url: &str, work: u64, locks: &str) -> Server {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command
             .args(["--exact", "shop::a_server", "--nocapture"])
@@ -33,12 +33,9 @@ impl Shop {
             .env("LOCK_SHOP_DIR", self.directory.path())
             .env("LOCK_SHOP_WORK", work.to_string())
             .env("PORT", "0")
-            .env_remove("LOCK_URL")
+            .env("LOCK_URL", url)
             .stdin(Stdio::piped())
             .stdout(Stdio::piped());
-        if let Some(url) = url {
-            command.env("LOCK_URL", url);
-        }
         let mut child = command.spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let mut lines = output.lines().map_while(Result::ok);
