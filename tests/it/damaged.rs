@@ -28,9 +28,9 @@ async fn a_damaged_ticket_is_rejected_or_resumes_only_its_own_lock() {
             Err(error) => assert!(!format!("{error:?}").contains(&owner[..8]), "{text:?}"),
             Ok(damaged) => {
                 assert_eq!(damaged.expose().parse::<Ticket>().unwrap(), damaged);
-                // One trailing newline is no damage: `resume` ignores it.
-                let rest = damaged.key().as_str().strip_prefix(ticket.key().as_str());
-                if !matches!(rest, Some("" | "\n" | "\r" | "\r\n")) || !text.contains(owner) {
+                // Trailing whitespace is no damage: `resume` ignores it.
+                let key = damaged.key().as_str().trim_end();
+                if key != ticket.key().as_str() || !text.contains(owner) {
                     assert!(locks.resume(&damaged).await.is_err(), "{text:?}");
                 }
             }

@@ -285,7 +285,7 @@ impl Locks {
 
     /// Turns a ticket into a guard, with a new owner and a greater fencing token. The options are
     /// those of this `Locks`, and the prefix is that of the ticket. Takes at most two operation
-    /// timeouts, or four if the ticket's text ends with a newline.
+    /// timeouts, or six if the ticket's text ends with whitespace.
     ///
     /// # Errors
     ///
@@ -310,14 +310,16 @@ impl Locks {
     /// ```
     pub async fn resume(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {
         let result = self.take_over(ticket).await;
-        match (result, ticket.without_line_end()) {
-            // Only the ticket's own lock has its owner, so trying both keys takes no other lock.
-            (Err(lost), Some(trimmed)) if lost.is_lost() => {
+        if result.as_ref().is_err_and(LockError::is_lost) {
+            // Only the ticket's own lock has its owner, so trying several keys takes no other lock.
+            for trimmed in ticket.trimmed() {
                 let result = boxed(self.take_over(&trimmed)).await;
-                result.map_err(|error| if error.is_lost() { lost } else { error })
+                if !result.as_ref().is_err_and(LockError::is_lost) {
+                    return result;
+                }
             }
-            (result, _) => result,
         }
+        result
     }
 
     async fn take_over(&self, ticket: &Ticket) -> Result<LockGuard, LockError> {

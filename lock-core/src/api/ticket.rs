@@ -63,18 +63,26 @@ impl Ticket {
         &self.owner
     }
 
-    /// The same ticket without the trailing newline of its key, if there is one. The text does not
-    /// show whether that newline belongs to the key, or to the file from which it was read.
-    pub(crate) fn without_line_end(&self) -> Option<Self> {
-        let name = strip_line_end(self.key.name())?;
-        let key = LockKey::with_prefix(self.key.prefix(), name).ok()?;
-        Some(Self::new(key, self.owner.clone(), self.remaining))
+    /// The same ticket without the last line end of its key, and then without any trailing
+    /// whitespace. The text does not show whether that whitespace belongs to the key, or to the
+    /// file from which it was read. The list is empty for a key without trailing whitespace.
+    pub(crate) fn trimmed(&self) -> Vec<Self> {
+        let name = self.key.name();
+        let mut names = vec![strip_line_end(name).unwrap_or(name), name.trim_end()];
+        names.dedup();
+        names
+            .into_iter()
+            .filter(|trimmed| *trimmed != name)
+            .filter_map(|trimmed| LockKey::with_prefix(self.key.prefix(), trimmed).ok())
+            .map(|key| Self::new(key, self.owner.clone(), self.remaining))
+            .collect()
     }
 
     /// The ticket as one line of text, which [`FromStr`] parses. Treat it as a secret.
     ///
-    /// If the text is parsed with a trailing newline, [`resume`](crate::Locks::resume) still finds
-    /// the lock, but [`key`](Self::key) includes that newline.
+    /// If the text is parsed with trailing whitespace, [`resume`](crate::Locks::resume) still finds
+    /// the lock, but [`key`](Self::key) includes that whitespace. If the lock's name itself ends
+    /// with whitespace, only one newline may follow it.
     #[must_use]
     pub fn expose(&self) -> String {
         let (owner, key) = (self.owner.expose(), self.key.as_str());
@@ -91,8 +99,10 @@ impl FromStr for Ticket {
     ///
     /// [`LockError::Invalid`] if the text is not a ticket.
     fn from_str(text: &str) -> Result<Self, LockError> {
-        // A trailing newline can make the key too long.
-        let ticket = parse(text).or_else(|| parse(strip_line_end(text)?));
+        // Trailing whitespace can make the key too long.
+        let ticket = parse(text)
+            .or_else(|| parse(strip_line_end(text)?))
+            .or_else(|| parse(text.trim_end()));
         ticket.ok_or_else(|| {
             LockError::invalid(
                 "ticket",

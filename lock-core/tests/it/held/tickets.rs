@@ -20,7 +20,7 @@ async fn ticket(backend: &Scripted) -> Ticket {
 #[tokio::test(start_paused = true)]
 async fn a_ticket_that_was_read_with_its_line_end_resumes_its_own_lock() {
     let longest = "k".repeat(lock_core::MAX_KEY_BYTES);
-    for name in ["k", "k\n", "k\r\n", &longest] {
+    for name in ["k", "k ", "k\n", "k\r\n", &longest] {
         for line_end in ["", "\n", "\r\n"] {
             let locks = Locks::new(Scripted::honest());
             let guard = locks.lock(name).acquire().await.unwrap();
@@ -36,6 +36,22 @@ async fn a_ticket_that_was_read_with_its_line_end_resumes_its_own_lock() {
             assert!(locks.resume(&ticket).await.unwrap_err().is_lost());
             sleep(Duration::from_secs(60)).await;
             assert!(neighbours.iter().all(LockGuard::is_held));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_ticket_with_trailing_whitespace_resumes_its_lock() {
+    let longest = "k".repeat(lock_core::MAX_KEY_BYTES);
+    for name in ["k", &longest] {
+        for whitespace in [" ", "\t", " \n", "\n\n", "\r\n\r\n", "\n \n"] {
+            let locks = Locks::new(Scripted::honest());
+            let guard = locks.lock(name).acquire().await.unwrap();
+            let text = guard.into_ticket().await.unwrap().expose() + whitespace;
+            let ticket: Ticket = text.parse().unwrap();
+            let resumed = locks.resume(&ticket).await.unwrap();
+            assert_eq!(resumed.key().as_str(), name);
+            assert!(locks.resume(&ticket).await.unwrap_err().is_lost());
         }
     }
 }
