@@ -59,7 +59,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use fencelock::{Connector, LockError, Locks, RenewalPolicy, RetryPolicy, locked};
+use fencelock::{Connector, LockError, LockGuard, Locks, RenewalPolicy, RetryPolicy, locked};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -217,8 +217,9 @@ async fn process_payment(State(shop): State<Arc<Shop>>, Path(order_id): Path<Str
     let outcome = guard.run(pay).await;
     let status = if is_paid { "paid" } else { outcome?? };
     let token = guard.fencing_token().map(u64::from);
-    // A release that fails is tried again in the background.
-    let _ = guard.release().await;
+    if let Err(lost) = release(guard).await {
+        eprintln!("check whether order {order:?} was paid twice: {lost}");
+    }
     Ok(Json(
         json!({ "order_id": order, "status": status, "fencing_token": token }),
     ))
@@ -297,7 +298,7 @@ async fn user_report(State(shop): State<Arc<Shop>>, Path(user_id): Path<String>)
         guard.run(shop.work()).await?;
     }
     let (before, after) = (before.as_millis(), guard.remaining().as_millis());
-    let _ = guard.release().await;
+    release(guard).await?;
     Ok(Json(
         json!({ "user_id": user_id, "status": "written", "remaining_ms": [before, after] }),
     ))
@@ -333,6 +334,14 @@ async fn rate_limit(State(shop): State<Arc<Shop>>, Path(user_id): Path<String>) 
     Ok(Json(json!({ "user_id": user_id, "status": "allowed" })))
 }
 
+/// Fails only if the lock was lost. A release that fails is retried in the background.
+async fn release(guard: LockGuard) -> Result<(), LockError> {
+    match guard.release().await {
+        Err(error) if error.is_lost() => Err(error),
+        _ => Ok(()),
+    }
+}
+
 async fn process_batch(State(shop): State<Arc<Shop>>) -> Reply {
     let guard = match shop.locks().lock("batch").try_acquire().await {
         Err(error) if error.is_busy() => {
@@ -341,7 +350,7 @@ async fn process_batch(State(shop): State<Arc<Shop>>) -> Reply {
         taken => taken?,
     };
     guard.run(shop.work()).await?;
-    let _ = guard.release().await;
+    release(guard).await?;
     Ok(Json(json!({ "status": "processed" })))
 }
 

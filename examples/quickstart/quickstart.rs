@@ -37,7 +37,7 @@ async fn work(directory: &Path) -> Result<()> {
     // The lock is renewed meanwhile. If it is lost, `run` stops waiting for the work.
     let job = tokio::task::spawn_blocking(|| io::stdin().lines().count());
     guard.run(job).await??;
-    let _ = guard.release().await; // A failed release does not undo the work.
+    guard.release().await?;
 
     // Releases every lock that is still held. Otherwise it would stay busy until its ttl is over.
     locks.shutdown().await;

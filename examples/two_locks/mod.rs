@@ -44,8 +44,11 @@ pub async fn with_both<T>(
     let guard = new.acquire().await?;
     let result = guard.run(with_old(&old, work)).await;
     release(old).await;
-    let _ = guard.release().await;
-    result?
+    match guard.release().await {
+        Err(lost) if lost.is_lost() => Err(lost.into()),
+        // A release that fails is retried in the background.
+        _ => result?,
+    }
 }
 
 /// Runs `work` unless an old or a new process has done it in this period. Old processes record

@@ -12,7 +12,7 @@
 //!         guard.check()?; // A lost lock cannot stop a thread, so check periodically.
 //!         rows += part;
 //!     }
-//!     let _ = guard.release(); // A failed release does not undo the work.
+//!     guard.release()?;
 //!     Ok(rows)
 //! }
 //! # let locks = blocking::Locks::new(fixtures::examples::locks_in_memory()).unwrap();
