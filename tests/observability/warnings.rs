@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use fencelock::{BackendError, Lock, LockBackend, LockError, Locks, LossReason, MemoryBackend};
+use fencelock::{BackendError, LockBackend, Locks, LossReason};
 use lock_testkit::{Effect, Op, Scripted};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::sleep;

@@ -38,7 +38,7 @@ async fn remove_one(goes: impl AsyncFn(&Scripted, JoinHandle<Result<LockGuard, L
             }
             goes(&backend, waiting.remove(position)).await;
             match guard {
-                Some(guard) => _ = guard.release().await.unwrap(),
+                Some(guard) => guard.release().await.unwrap(),
                 None => {
                     backend.evict("k");
                     backend.wake("k");
@@ -359,7 +359,7 @@ fn a_crowd_is_served_exclusively_and_completely() {
                 served.fetch_add(1, Ordering::SeqCst);
                 match round % 2 {
                     0 => drop(guard),
-                    _ => drop(guard.release().await.unwrap()),
+                    _ => guard.release().await.unwrap(),
                 }
             }
         }

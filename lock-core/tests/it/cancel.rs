@@ -61,7 +61,7 @@ async fn a_grant_for_a_cancelled_acquire_is_always_released() {
         for cut in 0..12 {
             let granted = timeout(cut * MS, lock.acquire()).await;
             match granted {
-                Ok(guard) => _ = guard.unwrap().release().await.unwrap(),
+                Ok(guard) => guard.unwrap().release().await.unwrap(),
                 Err(_) => assert_quiet(&backend, &leaks, CLEAN).await,
             }
         }

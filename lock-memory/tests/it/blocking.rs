@@ -355,7 +355,7 @@ fn hand_a_lock_off(pause: Duration) -> Scripted {
                 enter(guard.fencing_token().unwrap());
                 match n % 4 {
                     1 => drop(guard),
-                    _ => drop(guard.release().await.unwrap()),
+                    _ => guard.release().await.unwrap(),
                 }
             }));
         }

@@ -300,7 +300,7 @@ async fn fencing_tokens_grow_and_a_stale_one_is_refused() {
         }
         newest = now;
         match round % 4 {
-            0 => drop(guard.release().await.unwrap()),
+            0 => guard.release().await.unwrap(),
             1 => assert!(backend.evict("k")),
             2 => assert!(backend.expire("k")),
             _ => {

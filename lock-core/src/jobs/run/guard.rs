@@ -7,7 +7,9 @@ use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use futures_util::future::select;
+use tokio::task::JoinHandle;
 
 use super::meter::Meter;
 use super::stop::StopSignal;
@@ -169,12 +171,11 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub fn done(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
-        let recorded = self.record_success();
-        async move {
-            let mut failures = recorded.await?;
+        self.record_success().map(|recorded| {
+            let mut failures = recorded?;
             let error = failures.loss.take().or_else(|| failures.unrecorded.take());
             error.map_or(Ok(()), Err)
-        }
+        })
     }
 
     /// Like [`done`](Self::done), but fails only if the lock is already known to be lost. The run
@@ -302,6 +303,18 @@ impl PeriodGuard {
         self.record_success().await?.loss.take().map_or(Ok(()), Err)
     }
 
+    /// Records the success in a task, because after a `select!` the caller may neither poll nor
+    /// drop its future.
+    fn spawn_success(self) -> Result<JoinHandle<Failures>, LockError> {
+        let schedule = self.run.lock.context.schedule(self.key())?;
+        let (success, mut recorder) = self.into_success()?;
+        let task = schedule
+            .runtime()
+            .spawn(boxed(schedule.spawner().task(success)));
+        recorder.end(JobOutcome::Done);
+        Ok(task)
+    }
+
     /// Closes the leases, and returns the remaining work. The caller must start the `Success`
     /// first, so that the history does not delay it on a store that serves one request at a time.
     fn into_success(mut self) -> Result<(Success, Recorder), LockError> {
@@ -332,26 +345,17 @@ impl Succeeded {
             unreachable!("only this call and the drop take the guard");
         };
         let run = Arc::clone(&guard.run);
-        match record_in_task(guard).await {
-            Err(error) if !error.is_lost() => Ok(Failures::unrecorded(run, error)),
-            result => result,
-        }
+        let task = match guard.spawn_success() {
+            Ok(task) => task,
+            Err(lost) if lost.is_lost() => return Err(lost),
+            Err(error) => return Ok(Failures::unrecorded(run, error)),
+        };
+        Ok(task.await.unwrap_or_else(|_| {
+            let error = BackendError::unknown("the task that records the success has ended");
+            let error = LockError::from_backend(run.lock.key(), error);
+            Failures::unrecorded(run, error)
+        }))
     }
-}
-
-async fn record_in_task(guard: PeriodGuard) -> Result<Failures, LockError> {
-    let key = guard.key().clone();
-    let schedule = guard.run.lock.context.schedule(&key)?;
-    let (success, mut recorder) = guard.into_success()?;
-    // Spawn a task, because after a `select!` the caller may neither poll nor drop this future.
-    let task = schedule
-        .runtime()
-        .spawn(boxed(schedule.spawner().task(success)));
-    recorder.end(JobOutcome::Done);
-    task.await.map_err(|_| {
-        let error = BackendError::unknown("the task that records the success has ended");
-        LockError::from_backend(&key, error)
-    })
 }
 
 impl Drop for Succeeded {

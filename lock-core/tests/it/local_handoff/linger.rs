@@ -47,7 +47,7 @@ async fn a_task_that_comes_back_gets_a_greater_token_without_a_request() {
         last = token(&guard);
         match turn % 2 {
             0 => drop(guard),
-            _ => drop(guard.release().await.unwrap()),
+            _ => guard.release().await.unwrap(),
         }
         sleep(LINGER / 2).await;
     }

@@ -268,7 +268,7 @@ fn handoffs_on_many_threads_are_exclusive_and_raise_tokens() {
                         inside.fetch_sub(1, Ordering::SeqCst);
                         match round % 2 {
                             0 => drop(guard),
-                            _ => drop(guard.release().await.unwrap()),
+                            _ => guard.release().await.unwrap(),
                         }
                     }
                 }))
