@@ -94,7 +94,7 @@ fred_features() {
 }
 
 # One build for the clients that the gate only lints.
-with_all_clients() { scripts/test --all --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},released,tools} "$@"; }
+with_all_clients() { scripts/test --all --package={fencelock,lock-{cli,kubernetes,mongodb,object-store,postgres},tools,upgrade} "$@"; }
 
 # all_clients PROGRAMS [ARGUMENT..]: runs them from that build.
 all_clients() { FENCELOCK_NEMESIS_SECONDS=${FENCELOCK_NEMESIS_SECONDS:-60} with_all_clients --only="$1" "${@:2}"; }

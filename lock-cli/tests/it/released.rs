@@ -1,4 +1,4 @@
-//! The released flags, variables, exit codes and output, from `tests/released/command.txt`.
+//! The released flags, variables, exit codes and output, from `tests/upgrade/command.txt`.
 #![cfg(feature = "files")]
 
 use std::path::Path;
@@ -36,7 +36,7 @@ fn json_matches(pattern: &Value, value: &Value) -> bool {
 fn scripts_for_the_released_command_print_the_same() {
     let programs = Path::new(env!("CARGO_BIN_EXE_fencelock")).parent().unwrap();
     let path = format!("{}:{}", programs.display(), std::env::var("PATH").unwrap());
-    for paragraph in include_str!("../../../tests/released/command.txt").split("\n\n") {
+    for paragraph in include_str!("../../../tests/upgrade/command.txt").split("\n\n") {
         let (expected, script): (Vec<_>, Vec<_>) =
             paragraph.lines().partition(|line| line.starts_with("> "));
         let directory = Directory::new();
