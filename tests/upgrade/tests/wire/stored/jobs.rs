@@ -5,7 +5,6 @@
 use std::time::{Duration, UNIX_EPOCH};
 
 use fencelock::{JobState, Locks, Per, Period};
-use lock_testkit::server::RedisServer;
 
 use super::RELEASED;
 use super::record::{Table, held};
@@ -168,13 +167,4 @@ async fn both_versions_note_a_kept_lock_in_the_same_way() {
     lock.acquire().await.unwrap().keep_for(TTL).await.unwrap();
     lock.note_as_kept().await.unwrap();
     assert_eq!(label(&table, "{new}:fencelock:kept"), "kept web 1");
-}
-
-#[tokio::test]
-async fn a_job_that_is_done_stays_done_on_redis() {
-    let server = RedisServer::start();
-    server.cli(&["SET", DONE_KEY, DONE_OWNER, "EX", "600"]);
-    for url in [server.url(), format!("fred+{}", server.url())] {
-        assert_done(&fencelock::connect(url).await.unwrap()).await;
-    }
 }

@@ -1,5 +1,5 @@
-//! The formats that df5f7b8, fe7698c, 6c28837, 20176c1 and 51a18ad added, as frozen literals.
-//! Today's version must understand them, and must write each field that those versions read.
+//! The stored formats of all releases, as frozen literals. Today's version must understand them,
+//! and must write each field that the last release reads.
 
 mod candidates;
 mod claims;
@@ -23,10 +23,14 @@ mod mysql;
 mod mysql_queue;
 #[cfg(feature = "object-store")]
 mod objects;
+#[cfg(feature = "postgres")]
+mod postgres;
 mod record;
+mod redis;
 #[cfg(feature = "calendar")]
 mod starts;
 
+use fencelock::backend::{Renew, RenewRequest};
 use fencelock::{AcquireRequest, Attempt, LockBackend, LockKey, Owner, Ownership};
 
 use crate::TTL;
@@ -50,6 +54,14 @@ async fn attempt(backend: &dyn LockBackend, name: &str, at_most: u32) -> Option<
         Attempt::Granted(grant) => Some(grant.fencing.unwrap().first().get()),
         Attempt::Busy(_) => None,
     }
+}
+
+async fn renew(backend: &dyn LockBackend, name: &str, owner: &str) {
+    let key = key(name);
+    let owner = Owner::from_exposed(owner);
+    let request = RenewRequest::new(&key, &owner, TTL, Renew::AtLeast);
+    let result = backend.renew(&[request]).await.pop().unwrap();
+    assert_eq!(result.unwrap(), Ownership::Held);
 }
 
 async fn release(backend: &dyn LockBackend, name: &str, owner: &str) {
