@@ -33,7 +33,7 @@ jobs:
             kubernetes: ['lock-{kubernetes,record}/**']
             buckets: ['lock-{object-store,record}/**']
             files: ['lock-{files,record}/**']
-            library: ['lock-{core,macros}/**']
+            library: ['lock-{core,macros}/**', 'tests/upgrade/**']
 
   full:
     needs: parts
@@ -47,7 +47,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
         with:
-          # The programs of the released commits are compiled too.
+          # The rolling upgrade and the step `packages` compile programs of the last release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - uses: taiki-e/install-action@nextest
