@@ -24,19 +24,16 @@ no_features() {
     RUSTDOCFLAGS=-Dwarnings cargo doc --quiet --locked --package fencelock --no-deps --no-default-features
 }
 
-# `upgrade` has the released features of all libraries. The same feature of all stores is checked
-# at once, so that fewer builds of tokio and the clients are needed than with cargo-hack. `s3` stands
-# for the three clouds, and lock-kubernetes has no other feature than its client.
+# The features of fencelock turn on those of the other libraries. The same feature of all stores is
+# checked at once, so that fewer builds of tokio and the clients are needed than with cargo-hack. `s3`
+# stands for the three clouds, and lock-kubernetes has no other feature than its client.
 each_feature() {
-    local some=(--package upgrade --package fencelock --no-default-features) stores features
+    local some=(--package fencelock --no-default-features) stores features
     # Only this run has the command, because it turns on `calendar` and `tracing`.
     clippy "${some[@]}" --package lock-cli --package lock-testkit
     stores=$(query 'stores | .feature')
-    features=$(query '(crate("upgrade").features | keys) as $released
-        | [($released[] | "upgrade/\(.)"), (crate("fencelock").features | keys - $released | .[] | "fencelock/\(.)")]
-        | map(select(test("/(default|azure|gcs|kubernetes-client)$") | not))
-        | group_by(split("/")[1] | sub($stores | split("\n") | join("|"); "store"))[] | join(",")' \
-        --arg stores "$stores")
+    features=$(query 'crate("fencelock").features | keys - ["default", "azure", "gcs", "kubernetes-client"]
+        | group_by(sub($stores | split("\n") | join("|"); "store"))[] | join(",")' --arg stores "$stores")
     for features in $features; do
         clippy "${some[@]}" --features "$features"
     done
