@@ -101,9 +101,7 @@ packages() {
         sed -n '/^\[profile/,$p' Cargo.toml
     } >"$folder/Cargo.toml"
     cp Cargo.lock "$folder"
-    for name in 2dd6463 c76189f df5f7b8 fe7698c 6c28837 20176c1 51a18ad 3b1317f; do
-        released_programs "$name" "$folder"
-    done
+    released_programs "$last_release" "$folder"
     # With the features and profiles of the documentation, so that no dependency is built again.
     cargo check --quiet --offline --manifest-path "$folder/Cargo.toml" --workspace --all-features --lib --bins \
         --examples
@@ -113,30 +111,23 @@ packages() {
 # release.
 released_programs() {
     local release=$1 folder=$2/programs-$1 example
-    git cat-file -e "$release" || die "this checkout lacks the release $release: run git fetch --unshallow"
+    require_commit "$release"
     mkdir -p "$folder/src"
     git archive "$release" README.md ':(glob)examples/**/*.rs' | tar -x -C "$folder"
     git archive "$release" ':(glob)lock-*/examples/**' | tar -x -C "$folder" --strip-components 1
     # These examples have tests, and no `main`.
-    for example in "$folder"/examples/{memcached,testing}.rs; do
-        [ ! -e "$example" ] || echo 'fn main() {}' >>"$example"
+    for example in "$folder"/examples/{memcached,payment_traits,testing}.rs; do
+        echo 'fn main() {}' >>"$example"
     done
     # This recipe is a library.
-    [ ! -d "$folder/examples/two_locks" ] ||
-        { cat "$folder/examples/two_locks/mod.rs" && echo 'fn main() {}'; } >"$folder/examples/two_locks/main.rs"
-    [ ! -d "$folder/examples/quickstart" ] || mv "$folder"/examples/quickstart/{quickstart,main}.rs
+    { cat "$folder/examples/two_locks/mod.rs" && echo 'fn main() {}'; } >"$folder/examples/two_locks/main.rs"
+    mv "$folder"/examples/quickstart/{quickstart,main}.rs
     awk '/^```rust/ { print "mod code" ++n " {"; on = 1; next } /^```$/ && on { print "}"; on = 0 } on' \
         "$folder/README.md" >"$folder/src/lib.rs"
     cat >"$folder/Cargo.toml" <<TOML
 [package]
 name = "programs-$release"
 edition = "2024"
-
-[features]
-files = []
-fred = []
-postgres = []
-redis = []
 
 [dependencies]
 async-trait = "*"
