@@ -27,7 +27,7 @@ pub(super) fn start() -> PostgresServer {
 fn a_holder_of_the_release_keeps_its_lock_while_today_migrates_the_table() {
     let server = PostgresServer::start();
     let url = server.url();
-    server.sql(include_str!("../../wire/stored/postgres/table.sql"));
+    server.sql(include_str!("../stored/postgres/table.sql"));
     let holder = Version::Release.hold(&url, "--key k");
     let token = holder.token();
     Version::Today.assert_busy(&url, "--key k");

@@ -12,7 +12,7 @@ mod files;
 #[cfg(feature = "calendar")]
 mod history;
 #[cfg(feature = "calendar")]
-pub(crate) mod jobs;
+mod jobs;
 #[cfg(feature = "kubernetes")]
 mod leases;
 #[cfg(feature = "mongodb")]

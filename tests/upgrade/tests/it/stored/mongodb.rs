@@ -12,18 +12,21 @@ use tokio::time::{sleep, timeout};
 
 use super::record::{assert_fields, assert_written, held};
 use super::{RELEASED, TODAY, TOKEN, assert_held, attempt, release};
-use crate::{POLL, SOON, TTL};
+use crate::{SOON, TTL};
+
+/// How often today's waiters poll. This is too rare to help a test.
+const POLL: Duration = Duration::from_secs(60);
 
 /// A document stays for so many milliseconds after its last entry has ended.
 const DAY: i64 = 86_400_000;
 
 /// A stand-in for a process of version 0.1.3, which sends the commands of that version.
-struct Released<'a> {
+struct OldProcess<'a> {
     server: &'a MongodbServer,
     database: &'a str,
 }
 
-impl<'a> Released<'a> {
+impl<'a> OldProcess<'a> {
     const fn new(server: &'a MongodbServer) -> Self {
         Self {
             server,
@@ -131,7 +134,7 @@ async fn both_versions_exclude_each_other_in_the_released_collection() {
         return;
     }
     let server = MongodbServer::start();
-    let old = Released::new(&server);
+    let old = OldProcess::new(&server);
     old.create_collection();
     let backend = MongodbBackend::connect(server.url()).await.unwrap();
     backend.create_collection().await.unwrap();
@@ -167,7 +170,7 @@ async fn the_released_version_finds_and_accepts_todays_collection() {
         backend.create_collection().await.unwrap();
 
         // The released version refuses these options, and other TTL indexes and unique indexes.
-        let old = Released {
+        let old = OldProcess {
             server: &server,
             database,
         };
@@ -194,7 +197,7 @@ async fn a_release_by_either_version_wakes_a_waiter_of_the_other() {
         return;
     }
     let set = MongodbReplicaSet::start();
-    let old = Released::new(&set.members[0]);
+    let old = OldProcess::new(&set.members[0]);
     old.create_collection();
     assert!(old.insert("k", RELEASED));
 
@@ -246,7 +249,7 @@ async fn a_job_that_is_done_stays_done() {
         return;
     }
     let server = MongodbServer::start();
-    let old = Released::new(&server);
+    let old = OldProcess::new(&server);
     old.create_collection();
     assert!(old.insert(DONE_KEY, DONE_OWNER));
     assert_done(&fencelock::connect(server.url()).await.unwrap()).await;

@@ -20,7 +20,7 @@ pub(super) const TABLE: &str = include_str!("mysql.sql");
 const NOW: &str = "TIMESTAMPDIFF(MICROSECOND, '1970-01-01', UTC_TIMESTAMP(6))";
 
 /// A stand-in for a process of the released version, which sends the statements of that version.
-pub(super) struct Released(pub(super) MysqlServer);
+pub(super) struct OldProcess(pub(super) MysqlServer);
 
 #[derive(Debug)]
 pub(super) struct Row {
@@ -37,7 +37,7 @@ fn hex(text: &str) -> String {
     format!("x'{}'", digits.collect::<Vec<_>>().concat())
 }
 
-impl Released {
+impl OldProcess {
     /// Starts a server without a table. Its time zone must not show in the rows.
     pub(super) async fn start() -> (Self, MysqlBackend) {
         let old = Self(MysqlServer::start_with(&["--default-time-zone=+05:00"]));
@@ -115,7 +115,7 @@ impl Released {
 
 #[tokio::test]
 async fn both_versions_exclude_each_other_in_the_released_table() {
-    let (old, backend) = Released::start().await;
+    let (old, backend) = OldProcess::start().await;
     old.sql(TABLE);
 
     let name = "/Orders:α/7 ";
@@ -137,7 +137,7 @@ async fn both_versions_exclude_each_other_in_the_released_table() {
 
 #[tokio::test]
 async fn todays_waiter_gets_the_lock_of_a_released_process_in_todays_table() {
-    let (old, backend) = Released::start().await;
+    let (old, backend) = OldProcess::start().await;
     backend.create_table().await.unwrap();
     // The released version refuses a table with another layout, also one with a further column.
     let is_ours = "table_schema = DATABASE() AND table_name = 'fencelock'";
@@ -177,7 +177,7 @@ async fn todays_waiter_gets_the_lock_of_a_released_process_in_todays_table() {
 async fn a_job_that_is_done_stays_done() {
     use super::jobs::{DONE_KEY, DONE_OWNER, assert_done};
 
-    let (old, _) = Released::start().await;
+    let (old, _) = OldProcess::start().await;
     old.sql(TABLE);
     assert!(old.insert(DONE_KEY, DONE_OWNER));
     let schemes = "mysql mariadb mysql2 trilogy jdbc:mysql jdbc:mariadb mariadb+pymysql \

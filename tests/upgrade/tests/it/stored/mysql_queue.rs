@@ -11,7 +11,7 @@ use fencelock::{LocalHandoff, Locks};
 use lock_testkit::eventually;
 use tokio::time::timeout;
 
-use super::mysql::{Released, TABLE};
+use super::mysql::{OldProcess, TABLE};
 use super::{RELEASED, TOKEN};
 use crate::{SOON, TTL};
 
@@ -26,7 +26,7 @@ const NEXT_BELL: &str = "fence:b:675e7201d8e16f5425868e4097eda0255892636c02605c7
 struct NamedLock(Child);
 
 impl NamedLock {
-    fn take(old: &Released, name: &str) -> Self {
+    fn take(old: &OldProcess, name: &str) -> Self {
         let mut client = Command::new("mariadb");
         client.args(["--no-defaults", "--user=root", "--skip-ssl", "-NB"]);
         client
@@ -51,17 +51,17 @@ impl Drop for NamedLock {
     }
 }
 
-fn is_used(old: &Released, name: &str) -> bool {
+fn is_used(old: &OldProcess, name: &str) -> bool {
     old.sql(&format!("SELECT IS_USED_LOCK('{name}') IS NOT NULL")) == "1"
 }
 
-fn has_session_in_get_lock(old: &Released) -> bool {
+fn has_session_in_get_lock(old: &OldProcess) -> bool {
     old.sql("SELECT COUNT(*) FROM information_schema.processlist WHERE state = 'User lock'") != "0"
 }
 
 #[tokio::test]
 async fn todays_process_lets_a_released_waiter_go_first() {
-    let (old, backend) = Released::start().await;
+    let (old, backend) = OldProcess::start().await;
     old.sql(TABLE);
     assert!(old.insert(KEY, RELEASED));
     assert!(old.release(KEY, &old.read(KEY)));
@@ -85,7 +85,7 @@ async fn todays_process_lets_a_released_waiter_go_first() {
 
 #[tokio::test]
 async fn todays_waiter_uses_the_turn_and_the_bells_of_the_released_version() {
-    let (old, backend) = Released::start().await;
+    let (old, backend) = OldProcess::start().await;
     old.sql(TABLE);
     assert!(old.insert(KEY, RELEASED));
     let bell = NamedLock::take(&old, BELL);

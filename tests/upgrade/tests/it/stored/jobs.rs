@@ -10,8 +10,8 @@ use super::RELEASED;
 use super::record::{Table, held};
 use crate::TTL;
 
-pub(crate) const DONE_KEY: &str = "{job}:fencelock:done1";
-pub(crate) const DONE_OWNER: &str =
+pub(super) const DONE_KEY: &str = "{job}:fencelock:done1";
+pub(super) const DONE_OWNER: &str =
     "0123456789abcdef0123456789abcdef:done day 2027-01-01 2027-01-01T12:34:56Z web 1";
 
 /// The period of 2027-01-01T12:34:56Z.
@@ -24,7 +24,7 @@ pub(super) fn day() -> Period {
 }
 
 /// Asserts that the store's entry of [`DONE_OWNER`] keeps the job from running again.
-pub(crate) async fn assert_done(locks: &Locks) {
+pub(super) async fn assert_done(locks: &Locks) {
     let job = locks.lock("job").once_in(day());
     assert!(
         job.try_acquire().await.unwrap().is_none(),
