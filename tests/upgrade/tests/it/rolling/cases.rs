@@ -73,7 +73,7 @@ pub(super) fn four_processes_count_together(url: &str) {
     let file = directory.path().join("count");
     fs::write(&file, [0; 16]).unwrap();
 
-    // The test holds the lock until all processes wait, so that none finishes before another starts.
+    // The lock stays held until all counters wait, so that none finishes before another starts.
     let key = "--prefix count: --key lock";
     let holder = Version::Release.hold(url, key);
     holder.token();

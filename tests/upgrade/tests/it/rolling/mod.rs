@@ -32,7 +32,7 @@ fn behind_a_pooler(case: fn(&str)) {
 }
 
 /// Defines a module for a case, with a test for each of the deployments.
-macro_rules! test {
+macro_rules! case {
     ($case:ident: $($deployment:ident),*) => {
         mod $case {
             $(
@@ -45,13 +45,13 @@ macro_rules! test {
     };
 }
 
-test!(a_holder_excludes_the_other_version_and_tokens_grow:
+case!(a_holder_excludes_the_other_version_and_tokens_grow:
     on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
-test!(a_semaphore_counts_the_holders_of_both_versions:
+case!(a_semaphore_counts_the_holders_of_both_versions:
     on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
-test!(a_finished_job_stays_done: on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
-test!(four_processes_count_together: on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
+case!(a_finished_job_stays_done: on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
+case!(four_processes_count_together: on_redis, on_redis_cluster, on_postgres, behind_a_pooler);
 
 // A pooler forwards no wake-ups.
-test!(a_release_wakes_a_waiter_of_the_other_version: on_redis, on_redis_cluster, on_postgres);
-test!(waiters_of_both_versions_are_served_in_fifo_order: on_redis, on_redis_cluster, on_postgres);
+case!(a_release_wakes_a_waiter_of_the_other_version: on_redis, on_redis_cluster, on_postgres);
+case!(waiters_of_both_versions_are_served_in_fifo_order: on_redis, on_redis_cluster, on_postgres);
