@@ -137,9 +137,20 @@ and quorums. To read it: fencelock man DIRECTORY && man DIRECTORY/fencelock-run.
 pub(crate) const RUN_DETAILS: &str = "\
 How it works:
   fencelock acquires the lock, starts the command in a new process group, and renews the lock ten
-  times per ttl, or three times on an object store. When the command exits, its background processes
-  get --grace to finish. Then fencelock terminates the rest with a warning, releases the lock, and
-  exits with the command's exit code.
+  times per ttl, or three times on an object store. When the command and its background processes
+  have ended, fencelock releases the lock, and exits with the command's exit code.
+
+Background processes:
+  After the exit code 0, fencelock holds the lock until processes such as `>(gzip)` or `export &`
+  have ended, and only then records a success. If that takes longer than --grace, it says which
+  processes it waits for. It does not see their exit codes.
+
+  The wait ends at the limit of --hold-at-most, or without that option after 20 ttls, which is 10
+  minutes by default. fencelock then terminates the processes, names them, and exits with 79. With
+  --every, that run uses up the interval, because a repeated run would be cut off too. After a
+  signal or a lost lock, the job can run again.
+
+  If the command fails, its background processes get --grace to finish, and are then terminated.
 
 If the lock is lost:
   The store may be down for too long, or another client may delete or take the lock. All processes
@@ -259,7 +270,8 @@ Exit codes:
    75  another client holds the lock (--busy-code changes this code), the period is done
        (--done-code), the next start is not due (--backoff, also --busy-code), or an outer
        fencelock holds the lock and waiting would deadlock
-   79  the lock was lost, and the command was terminated or did not start
+   79  the lock was lost, and the command was terminated or did not start; or its background
+       processes did not end in time
    80  the job has reached the limit of --max-starts, and its period is not done
   126  the command cannot be executed
   127  the command was not found";
@@ -277,10 +289,12 @@ How it works:
   SIGHUP, SIGUSR1 and SIGUSR2 are forwarded to the leader's command, and a standby ignores them. So
   you can send a reload signal to all machines. A standby does exit if its terminal is closed.
 
-  When the command exits by itself, fencelock releases the lock and exits with the same code, and
-  another machine takes over immediately. To rejoin the election, restart fencelock, for example
-  with systemd. In the unit, set KillMode=mixed, so that the command gets SIGTERM only once, and
-  SuccessExitStatus=143, which is the exit code after SIGTERM.
+  When the command exits by itself, its background processes get --grace to finish. Then fencelock
+  releases the lock and exits with the same code, and another machine takes over immediately.
+
+  To rejoin the election, restart fencelock, for example with systemd. In the unit, set
+  KillMode=mixed, so that the command gets SIGTERM only once, and SuccessExitStatus=143, which is
+  the exit code after SIGTERM.
 
   FENCELOCK_TOKEN is the number of the term, which grows with each leader. A paused leader can
   write after its term has ended. So send the number with every write, and let the resource reject

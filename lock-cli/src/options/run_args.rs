@@ -196,7 +196,7 @@ pub(crate) struct Hold {
     /// How long the command has to exit after SIGTERM if the lock cannot be renewed
     ///
     /// The command gets SIGTERM this long before the lock's deadline. Default: a third of the ttl,
-    /// at most 10s. Background processes that the command leaves running also get this long to
+    /// at most 10s. The background processes of a command that has failed also get this long to
     /// finish. Once SIGTERM is sent, the lock counts as lost, even if a later renewal succeeds.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) grace: Option<Duration>,
@@ -224,7 +224,7 @@ pub(crate) struct Hold {
     /// Terminate the command when it has held the lock for this long
     ///
     /// The command is treated as if it had lost the lock. It gets SIGTERM --grace before this
-    /// limit.
+    /// limit. With `run`, the limit also ends the wait for background processes.
     #[arg(long, value_name = "TIME", value_parser = times::duration)]
     pub(crate) hold_at_most: Option<Duration>,
 

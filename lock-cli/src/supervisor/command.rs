@@ -141,6 +141,11 @@ impl Running {
         self.tree.has_ended()
     }
 
+    /// Names the processes that [`has_ended`](Self::has_ended) has found last, for a message.
+    pub(crate) fn process_names(&self) -> Option<String> {
+        self.tree.process_names()
+    }
+
     /// A warning if the job has a process that this user may not signal, as under sudo.
     pub(crate) fn unkillable_warning(&mut self) -> Option<String> {
         self.tree.unkillable_warning()

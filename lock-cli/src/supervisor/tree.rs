@@ -26,6 +26,9 @@ use rustix::process::{self, Pid, Signal, WaitOptions, WaitStatus};
 
 use super::process::Process;
 
+/// How many processes a message names.
+const MAX_NAMES: usize = 3;
+
 /// Where a search looks for the members of a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Search {
@@ -175,6 +178,27 @@ impl Tree {
                 || self.test_group() == Err(Errno::SRCH);
             is_group_known && members.iter().all(|it| it.is_zombie)
         })
+    }
+
+    /// Names the oldest members of the last search. Their arguments may contain secrets, so only
+    /// the names of the programs appear. Returns `None` if they have exited, or cannot be read.
+    pub(crate) fn process_names(&self) -> Option<String> {
+        let known = self.known.iter().filter_map(|(id, _)| Process::read(*id));
+        let mut members: Vec<_> = known.filter(|member| !member.is_zombie).collect();
+        if members.is_empty() {
+            return None;
+        }
+        members.sort_by_key(|member| (member.started, member.id));
+        let name = |member: &Process| {
+            let program = member.file("comm");
+            let program = String::from_utf8_lossy(&program);
+            format!("process {} ({})", member.id, program.trim_end())
+        };
+        let names: Vec<_> = members.iter().take(MAX_NAMES).map(name).collect();
+        match members.len().saturating_sub(MAX_NAMES) {
+            0 => Some(names.join(", ")),
+            others => Some(format!("{} and {others} more", names.join(", "))),
+        }
     }
 
     /// A warning if the job has a process that this user may not signal, as under sudo.

@@ -8,6 +8,8 @@
     reason = "a test"
 )]
 
+#[cfg(target_os = "linux")]
+mod background;
 mod backoff;
 mod check;
 mod common;

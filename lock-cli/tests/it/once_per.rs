@@ -165,24 +165,6 @@ fn the_rights_of_released_users_are_enough() {
 }
 
 #[test]
-fn sigterm_after_the_end_of_a_job_does_not_undo_its_success() {
-    // The process that is left in the group tells when fencelock has seen the end of the job.
-    let script = "(trap 'echo > ended' TERM; echo > ready; while ! [ -e go ]; do sleep 0.02; done) & \
-        while ! [ -e ready ]; do sleep 0.02; done";
-    for stage in Stage::of_each_store() {
-        let daily = daily();
-        let tool = Tool::start(stage.run(&format!("{daily} --ttl 1h --grace 6s"), script));
-        stage.read("ended");
-        fs::remove_file(stage.path("ended")).unwrap();
-        tool.signal(Signal::TERM);
-        stage.read("ended");
-        fs::write(stage.path("go"), "").unwrap();
-        assert_eq!(tool.code(), 0);
-        assert_eq!(code(stage.run(&daily, "exit 5")), 75);
-    }
-}
-
-#[test]
 fn a_job_that_is_ended_with_its_lock_is_noted_as_failed() {
     for stage in Stage::of_each_store() {
         let tool = Tool::start(stage.run(&format!("{} --ttl 9", daily()), HANGS));

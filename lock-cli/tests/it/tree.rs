@@ -4,7 +4,7 @@ use std::process::Command;
 
 use rustix::process::{Signal, kill_process};
 
-use crate::common::{Stage, Tool, eventually, is_alive, told};
+use crate::common::{Stage, Tool, eventually, is_alive};
 
 /// A step in a process group of its own that only SIGKILL ends.
 const STEP: &str = "timeout 100 sh -c 'trap \"\" TERM; echo $$ > step; exec sleep 100'";
@@ -69,12 +69,6 @@ fn a_step_in_another_group_ends_with_a_lock_that_is_lost() {
         has_exited,
     );
     assert_ends("--hold-at-most 8s", STEP, |_, _| {}, has_exited);
-}
-
-#[test]
-fn a_process_that_outlasts_the_grace_is_ended_with_a_warning() {
-    let (code, said) = told(Stage::new().run("--grace 0.5 --busy-code 0", "sleep 100 &"));
-    assert!(code == 0 && said.contains("may be incomplete"), "{said}");
 }
 
 /// Starts `script` in new namespaces. `None` if the test is skipped.

@@ -361,7 +361,9 @@ impl Held {
         was_stopped: bool,
     ) -> Result<(), LockError> {
         let has_succeeded = failure.is_none();
-        let interval = run.interval().filter(|_| has_succeeded || run.any_result);
+        // If background processes have reached the limit, those of a repeated run would too.
+        let is_final = has_succeeded || failure == Some(JobFailure::HeldTooLong);
+        let interval = run.interval().filter(|_| is_final || run.any_result);
         let used_up = match (self, interval) {
             (Self::Locks(locks), None) => {
                 if run.leads {

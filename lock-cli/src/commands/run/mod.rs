@@ -1,6 +1,7 @@
 //! `fencelock run` and `fencelock lead`: acquire the lock, run the command while the lock is held,
 //! and release the lock. `lead` starts over after it loses the lock.
 
+mod background;
 mod environment;
 mod held;
 mod nesting;
@@ -16,6 +17,7 @@ use rustix::process::Signal;
 use tokio::select;
 use tokio::time::{sleep, timeout};
 
+use self::background::{BackgroundWait, Progress, decides_success};
 use self::environment::environment;
 use self::held::Held;
 use crate::exit;
@@ -24,7 +26,7 @@ use crate::log::{self, print_error};
 use crate::options::run_args::Run;
 use crate::options::times::divide;
 use crate::store::{Connecting, Store};
-use crate::supervisor::command::{POLL_INTERVAL, Plan, Running};
+use crate::supervisor::command::{Plan, Running};
 use crate::supervisor::enforcer;
 use crate::supervisor::orphan;
 use crate::supervisor::signals::Signals;
@@ -175,6 +177,8 @@ fn check_times(run: &Run) -> Result<(), Failure> {
 enum Outcome {
     /// The command itself has exited.
     Exited(ExitStatus),
+    /// The command has succeeded, but its background processes have not ended in time.
+    TimedOut,
     /// The lock is lost, or will be soon.
     Lost(String),
 }
@@ -242,7 +246,8 @@ async fn hold(
     log::step(&"the command has started");
     let interval =
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
-    let (mut exited_at, mut is_cut_off) = (None, false);
+    let mut wait = None;
+    let mut is_cut_off = false;
     let outcome = loop {
         // Do not send the deadline of a lost lock. It has already passed, so the command would get
         // SIGKILL without a SIGTERM first.
@@ -251,20 +256,36 @@ async fn hold(
             running.set_deadline(latest).await?;
         }
         if let Some(status) = running.exited() {
-            // After a normal exit, background processes such as `>(xz)` get the grace period to
-            // finish their output. After a signal, they do not.
-            if signals.must_end || status.signal().is_some() || running.has_ended() {
-                is_cut_off = signals.must_end && exited_at.is_some();
+            // After a signal, background processes get no time to finish, unless the signal was
+            // only for the command.
+            let is_spared = run.hold.signal_command_only && decides_success(run, status);
+            let must_end = signals.must_end && !is_spared;
+            if must_end || status.signal().is_some() || running.has_ended() {
+                is_cut_off = must_end && wait.is_some();
                 break Outcome::Exited(status);
             }
-            // Stop waiting for them after the grace period, or if the lock is about to expire.
-            is_cut_off = exited_at.get_or_insert_with(Moment::now).elapsed() >= grace
-                || guard.remaining() <= grace.saturating_add(interval);
-            if is_cut_off {
-                break Outcome::Exited(status);
+            let remaining = guard.remaining();
+            // The exit may be a reaction to the enforcer's SIGTERM.
+            if wait.is_none() && remaining <= grace {
+                break Outcome::Lost(loss_reason(run, &guard, &start));
+            }
+            let wait = wait.get_or_insert_with(|| BackgroundWait::new(run, status, signals));
+            match wait.poll(
+                &running,
+                signals,
+                remaining <= grace.saturating_add(interval),
+            ) {
+                Progress::Waiting => {}
+                Progress::TimedOut => break Outcome::TimedOut,
+                Progress::CutOff => {
+                    is_cut_off = true;
+                    break Outcome::Exited(status);
+                }
             }
         }
-        let interval = exited_at.map_or(interval, |_| POLL_INTERVAL);
+        let interval = wait
+            .as_ref()
+            .map_or(interval, |wait| wait.interval(interval));
         let left = guard.remaining().saturating_sub(grace);
         if left.is_zero() {
             break Outcome::Lost(loss_reason(run, &guard, &start));
@@ -283,7 +304,13 @@ async fn hold(
         running.receive(signal);
     }
     // After SIGTERM, many programs exit with 0 although their work is not done.
-    let was_stopped = signals.was_interrupted && !run.hold.signal_command_only;
+    let mut was_stopped = signals.was_interrupted && !run.hold.signal_command_only;
+    let wait = wait.filter(|wait| wait.decides_success);
+    if let Some(wait) = &wait {
+        // A signal during the wait may have ended the processes, whose exit codes are unknown.
+        is_cut_off |= was_stopped && !wait.was_interrupted;
+        was_stopped |= is_cut_off;
+    }
     // Read the error first, because the store may recover while the command is terminated.
     let last_error = store.backend.last_error();
     running.end().await;
@@ -294,8 +321,8 @@ async fn hold(
         if !is_loss_reported
             && let Some(reason) = match &outcome {
                 Outcome::Lost(reason) => Some(reason.clone()),
-                Outcome::Exited(_) if guard.check().is_ok() => None,
-                Outcome::Exited(_) => Some(loss_reason(run, &guard, &start)),
+                _ if guard.check().is_ok() => None,
+                _ => Some(loss_reason(run, &guard, &start)),
             }
             && let Some(warning) = running.unkillable_warning()
         {
@@ -315,6 +342,25 @@ async fn hold(
             () = sleep(interval) => running.update_deadline(deadline(&guard)).await,
         }
     };
+    let has_timed_out = match outcome {
+        Outcome::TimedOut => true,
+        Outcome::Lost(_) => was_held_too_long,
+        // The enforcer can reach the limit of `--hold-at-most` first.
+        Outcome::Exited(_) => was_held_too_long && !in_time,
+    };
+    if let Some(wait) = &wait
+        && has_timed_out
+        && !is_cut_off
+        && guard.check().is_ok()
+    {
+        log::say(&format_args!(
+            "the run has failed, and its output may be incomplete: ended {}, which the command \
+             left running; let the command end its helpers, or allow more time with --hold-at-most",
+            wait.processes
+        ));
+        let end = guard.end(store, run, Some(JobFailure::HeldTooLong), false);
+        return Ok(Ended::Exited(exit::LOST, Box::pin(end).await));
+    }
     let (reason, result) = match outcome {
         Outcome::Exited(status) if in_time && guard.check().is_ok() => {
             let mut code = code_of(status);
@@ -323,7 +369,7 @@ async fn hold(
             ));
             if is_cut_off
                 && was_stopped
-                && let Some(signal) = signals.ended_by
+                && let Some(signal) = signals.ended_by.or(wait.map(|_| Signal::HUP))
             {
                 log::say(&"warning: a signal has ended the job, so its output may be incomplete");
                 code = exit::of_signal(signal.as_raw());
@@ -368,7 +414,9 @@ async fn hold(
             loss_reason(run, &guard, &start),
             "the last part of the command may have run without the lock",
         ),
-        Outcome::Exited(_) => (loss_reason(run, &guard, &start), "ended the command"),
+        Outcome::Exited(_) | Outcome::TimedOut => {
+            (loss_reason(run, &guard, &start), "ended the command")
+        }
         Outcome::Lost(reason) => (reason, "ended the command"),
     };
     // Print only after the job is gone, because a slow reader of standard error blocks this
