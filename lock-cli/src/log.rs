@@ -14,6 +14,8 @@ use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
+use crate::store::password::hide_user;
+
 /// The capacity of the queue of unwritten lines. Further lines are dropped.
 const MAX_WAITING: usize = 1000;
 
@@ -93,7 +95,7 @@ fn write(text: &impl Display) {
 
 /// Formats `text` as a line of this program's output.
 pub(crate) fn line(text: &impl Display) -> String {
-    format!("fencelock: {text}\n")
+    format!("fencelock: {}\n", hide_user(&text.to_string()))
 }
 
 /// Prints events as lines. It has no spans, and ignores other libraries, which may log secrets.

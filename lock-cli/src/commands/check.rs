@@ -8,6 +8,7 @@ use crate::commands::inspect::print_line;
 use crate::exit;
 use crate::failure::{Failure, explain};
 use crate::options::args::Check;
+use crate::store::password::hide_user;
 use crate::store::{Connecting, open};
 
 pub(crate) async fn check(check: &Check) -> Result<u8, Failure> {
@@ -41,7 +42,7 @@ fn as_text(findings: &[Finding]) -> Vec<String> {
         let (verdict, topic) = (finding.verdict, finding.topic);
         lines.push(format!(
             "{verdict:<8} {topic:<11} {}",
-            explain(&finding.text, finding.cause)
+            hide_user(&explain(&finding.text, finding.cause))
         ));
         if let Some(advice) = &finding.advice {
             lines.push(format!("{:<8} {:<11} {advice}", "", "to do:"));
@@ -54,7 +55,7 @@ fn as_json(finding: &Finding) -> String {
     let json = json!({
         "topic": finding.topic,
         "verdict": finding.verdict.to_string(),
-        "text": explain(&finding.text, finding.cause),
+        "text": hide_user(&explain(&finding.text, finding.cause)),
         "advice": finding.advice,
         "server": finding.member,
     });

@@ -51,7 +51,8 @@ pub(crate) struct StoreArgs {
     /// Read the password from this file
     ///
     /// The file is read again for each connection, so the password can be rotated. Put the user
-    /// name in the URL, or on the line before the password. Trailing empty lines are ignored.
+    /// name in the URL, or on the line before the password. Trailing empty lines are ignored. A
+    /// file with more lines is rejected, and so is one that names another user than the URL.
     #[arg(long, value_name = "FILE", env = "LOCK_PASSWORD_FILE", value_hint = clap::ValueHint::FilePath)]
     password_file: Option<OsString>,
 

@@ -126,7 +126,7 @@ async fn connector(args: &StoreArgs) -> Result<Connector, Failure> {
     let mut connector = Connector::from_urls(urls).for_several_processes();
     // `--local` ignores the server settings, which may come from environment variables.
     if let Some(path) = args.password_file().filter(|_| !args.local) {
-        let file = PasswordFile::open(path).await;
+        let file = PasswordFile::open(path, &args.url).await;
         let file = file.map_err(|error| Failure::usage(error.to_string()))?;
         connector = connector.with_credentials(move || file.clone().read());
     }

@@ -3,10 +3,11 @@
 use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, OnceLock};
 
-use fencelock::backend::kit::read_credentials_file;
+use fencelock::backend::kit::{UrlParts, lock, read_credentials_file};
+use percent_encoding::percent_decode_str;
 
 /// User and password.
 pub(crate) type Credentials = (String, String);
@@ -17,6 +18,13 @@ static OPENED: OnceLock<PasswordFile> = OnceLock::new();
 /// Whether the password that was read last ends in white space, which an editor does not show.
 static ENDS_IN_SPACE: AtomicBool = AtomicBool::new(false);
 
+/// The user that was read last, or an empty string. In a file with another layout than expected,
+/// that line is the password.
+static USER: Mutex<String> = Mutex::new(String::new());
+
+/// PostgreSQL truncates the name of a user to 63 bytes, at the start of a character.
+const MIN_TRUNCATED_LENGTH: usize = 60;
+
 /// A password file, which is read again for each connection.
 #[derive(Clone)]
 pub(crate) struct PasswordFile {
@@ -26,14 +34,24 @@ pub(crate) struct PasswordFile {
 }
 
 impl PasswordFile {
-    /// Reads the file, unless this process has done so before.
-    pub(crate) async fn open(path: PathBuf) -> io::Result<&'static Self> {
+    /// Reads the file, unless this process has done so before. Only this first read compares the
+    /// file's user with those of `urls`, because a rotation can change the user.
+    pub(crate) async fn open(path: PathBuf, urls: &[String]) -> io::Result<&'static Self> {
         if let Some(file) = Self::opened() {
             return Ok(file);
         }
         let is_file = path.is_file();
         let mut file = Self { path, piped: None };
         let credentials = file.clone().read().await?;
+        let (user, _) = &credentials;
+        let words = urls.iter().flat_map(|text| text.split_whitespace());
+        if !user.is_empty() && words.filter_map(user_in).any(|other| other != *user) {
+            return Err(io::Error::other(format!(
+                "{} has two lines, so its first line is taken as the user, but the URL names \
+                 another user: keep only the password in the file, or remove the user from the URL",
+                file.path.display()
+            )));
+        }
         file.piped = (!is_file).then_some(credentials);
         Ok(file.install())
     }
@@ -47,14 +65,21 @@ impl PasswordFile {
         OPENED.get()
     }
 
-    /// A hint for an authentication error: the file's path, and whether the password ends in a
-    /// space.
+    /// A hint for an authentication error: the file's path, whether it has named the user, and
+    /// whether the password ends in a space.
     pub(crate) fn describe(&self) -> String {
         let space = match ENDS_IN_SPACE.load(Ordering::Relaxed) {
             true => ", and ends in a space",
             false => "",
         };
-        format!("the password was read from {}{space}", self.path.display())
+        let user = match lock(&USER).is_empty() {
+            true => "",
+            false => "; the first line of that file was taken as the user",
+        };
+        format!(
+            "the password was read from {}{space}{user}",
+            self.path.display()
+        )
     }
 
     pub(crate) async fn read(self) -> io::Result<Credentials> {
@@ -64,6 +89,55 @@ impl PasswordFile {
             None => tokio::task::spawn_blocking(move || read_credentials(&self.path)).await?,
         }
     }
+}
+
+/// The user in a URL, or in a setting such as `user=app`.
+fn user_in(word: &str) -> Option<String> {
+    let word = word.trim_matches(['"', '\'']);
+    if let Some(user) = word.strip_prefix("user=") {
+        return Some(user.trim_start_matches('\'').to_owned());
+    }
+    let url = UrlParts::split(word.trim_start_matches("jdbc:"));
+    let parameter = url.parameters().find(|(name, _)| *name == "user");
+    let user = match parameter {
+        Some((_, user)) => user,
+        None => url.credentials?.split(':').next()?,
+    };
+    let user = percent_decode_str(user).decode_utf8_lossy();
+    (!user.is_empty()).then(|| user.into_owned())
+}
+
+/// Removes the user of the password file from a message. PostgreSQL and its poolers quote the name
+/// of a user that they reject.
+pub(crate) fn hide_user(text: &str) -> String {
+    let user = lock(&USER).clone();
+    // An argument is no secret, and a key often has the same name as the user.
+    let is_argument = std::env::args_os().any(|argument| argument == *user);
+    match user.is_empty() || is_argument {
+        true => text.to_owned(),
+        false => hide(&user, text),
+    }
+}
+
+/// Replaces `user` after a quote or a colon. Elsewhere, the same letters are an ordinary word.
+fn hide(user: &str, mut text: &str) -> String {
+    let mut hidden = String::new();
+    while let Some(character) = text.chars().next() {
+        let pairs = text.chars().zip(user.chars());
+        let common = pairs.take_while(|(left, right)| left == right);
+        let length = common.map(|(character, _)| character.len_utf8()).sum();
+        let (_, rest) = text.split_at(length);
+        let is_whole = length == user.len() && !rest.starts_with(char::is_alphanumeric);
+        let is_quoted = hidden.trim_end().ends_with(['"', '\'', '«', '»', ':']);
+        if is_quoted && (is_whole || length >= MIN_TRUNCATED_LENGTH) {
+            hidden.push_str("<the first line of the password file>");
+            text = rest;
+        } else {
+            hidden.push(character);
+            (_, text) = text.split_at(character.len_utf8());
+        }
+    }
+    hidden
 }
 
 fn read_credentials(file: &Path) -> io::Result<Credentials> {
@@ -78,6 +152,7 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
     let bytes = read_credentials_file(file).map_err(|error| failed(&error))?;
     let (user, password) = parse(&bytes).map_err(|why| failed(&why))?;
     ENDS_IN_SPACE.store(password.ends_with(char::is_whitespace), Ordering::Relaxed);
+    lock(&USER).clone_from(&user);
     Ok((user, password))
 }
 
@@ -88,7 +163,12 @@ fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
     let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(str::to_owned);
     let first = lines.next().unwrap_or_default();
-    match lines.find(|line| !line.trim().is_empty()) {
+    let mut lines = lines.filter(|line| !line.trim().is_empty());
+    match lines.next() {
+        Some(_) if lines.next().is_some() => Err(
+            "the file has more than two lines: keep only the password, or the user and then the \
+             password",
+        ),
         Some(password) => Ok((first, password)),
         None if first.is_empty() => Err("the file is empty"),
         None => Ok((String::new(), first)),
@@ -136,6 +216,16 @@ mod tests {
         }
         assert_eq!(parse(b"user\r\r\nword\n\n"), pair("user", "word"));
         assert_eq!(parse(b"\n\n"), Err("the file is empty"));
+    }
+
+    #[test]
+    fn a_user_is_hidden_only_where_a_server_names_it() {
+        let text = "no such user: lock; role \"lock\" cannot lock \"locks\"";
+        let hidden = hide("lock", text).replace("the first line of the password file", "");
+        assert_eq!(
+            hidden,
+            "no such user: <>; role \"<>\" cannot lock \"locks\""
+        );
     }
 
     #[test]

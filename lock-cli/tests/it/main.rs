@@ -34,6 +34,8 @@ mod mistakes;
 mod mongodb;
 mod once_per;
 mod operator;
+#[cfg(feature = "postgres")]
+mod password_file;
 mod periods;
 #[cfg(target_os = "linux")]
 mod pid_reuse;
