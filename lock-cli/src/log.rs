@@ -19,9 +19,9 @@ use crate::store::password::hide_user;
 /// The capacity of the queue of unwritten lines. Further lines are dropped.
 const MAX_WAITING: usize = 1000;
 
-/// The fields that identify the library's warnings about a lost lock, an overdue job and a time
-/// zone. These events are suppressed, because the CLI prints its own messages for them.
-const REPORTED_FIELDS: [&str; 3] = ["held", "running", "zone"];
+/// The fields that identify the library's warnings about a lost lock and an overdue job. These
+/// events are suppressed, because the CLI prints its own messages for them.
+const REPORTED_FIELDS: [&str; 2] = ["held", "running"];
 
 /// The queue of the writer thread. Both are created for the first queued line.
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();

@@ -79,7 +79,7 @@ fn parse() -> Result<Arguments, clap::Error> {
     let matches = matches.map_err(pitfalls::with_suggestion)?;
     local::refuse_url(&matches)?;
     let arguments = Arguments::from_arg_matches(&matches)?;
-    pitfalls::warn(&matches);
+    pitfalls::check_keys(&matches)?;
     Ok(arguments)
 }
 

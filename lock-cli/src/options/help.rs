@@ -40,8 +40,8 @@ Examples:
 
 pub(crate) const USAGE_NOTES: &str = "\
 Durations:
-  A TIME is a number of seconds, such as 90, or has units, such as 1h30m or 7days. Note that m means
-  minutes and M means months. `--wait forever` waits without a limit.
+  A TIME is a number of seconds, such as 90, or has units, such as 1h30m or 7days. `--wait forever`
+  waits without a limit.
 
 Messages:
   Warnings, for example about a server that evicts locks, go to standard error. Cron mails any

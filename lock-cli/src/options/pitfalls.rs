@@ -1,4 +1,4 @@
-//! Warnings and suggestions for arguments that are probably mistakes.
+//! Errors and suggestions for arguments that are probably mistakes.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{ArgMatches, CommandFactory as _};
@@ -6,33 +6,30 @@ use clap::{ArgMatches, CommandFactory as _};
 use crate::log;
 use crate::options::args::Arguments;
 
-/// Warns about a suspicious time zone or key. It does so even with `--busy-code 0`, because the job
-/// would otherwise misbehave silently.
-pub(crate) fn warn(matches: &ArgMatches) {
-    let Some((_, task)) = matches.subcommand() else {
-        return;
+/// Rejects a key or a prefix with an invisible character that a file has probably added. The
+/// subcommands that acquire no lock only warn, because an operator must be able to reach any key.
+pub(crate) fn check_keys(matches: &ArgMatches) -> Result<(), clap::Error> {
+    let Some((name, task)) = matches.subcommand() else {
+        return Ok(());
     };
     let values = |id: &'static str| {
         let values = task.try_get_raw(id).ok().flatten().into_iter().flatten();
         values.map(|value| value.to_string_lossy())
     };
-    let variables = ["CRON_TZ", "TZ"].into_iter().flat_map(std::env::var);
-    let mut zones = values("time_zone").chain(variables.map(Into::into));
-    if let Some(zone) = values("once_per")
-        .next()
-        .and(zones.find(|zone| !zone.is_empty()))
-        && let Some(advice) = fencelock::Period::__zone_warning(&zone)
-    {
-        log::say(&format_args!("warning: in the time zone {zone}, {advice}"));
-    }
     for key in ["prefix", "key", "keys"].into_iter().flat_map(values) {
         if key.ends_with(['\r', '\n']) || key.starts_with('\u{feff}') {
-            log::say(&format_args!(
-                "warning: {key:?} has a trailing newline or a byte order mark, so it names a \
-                 different lock than the same text without that character"
-            ));
+            let problem = format!(
+                "{key:?} has a trailing newline or a byte order mark, so it names a different \
+                 lock than the same text without that character"
+            );
+            if matches!(name, "run" | "lead") {
+                let message = format!("{problem}: remove the character\n");
+                return Err(clap::Error::raw(ErrorKind::InvalidValue, message));
+            }
+            log::say(&format_args!("warning: {problem}"));
         }
     }
+    Ok(())
 }
 
 /// Suggests the right option if the user has swapped its letters. clap has no suggestion for short

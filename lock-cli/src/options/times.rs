@@ -9,9 +9,6 @@ use clap::{Arg, Command};
 use fencelock::Per;
 use humantime::DurationError;
 
-use crate::duration::for_people;
-use crate::log;
-
 const EXAMPLES: &str =
     "use seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
 
@@ -19,28 +16,24 @@ const WORDS: [&str; 5] = ["minute", "hour", "day", "week", "month"];
 
 /// Parses a duration. A number without a unit means seconds, as in flock(1).
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    let time = parse(text).map_err(|error| match error {
+        DurationError::NumberOverflow => "this duration is too long".to_owned(),
+        _ => EXAMPLES.to_owned(),
+    })?;
+    if text.contains('M') {
+        return Err("M is ambiguous: write m for minutes, or spell out months".into());
+    }
+    if has_space_in_number(text) {
+        return Err("a number contains a space: give each number a unit, as in 1h30m".into());
+    }
+    Ok(time)
+}
+
+fn parse(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    let time = parse_without_overflow(&format!("{text}{unit}"));
-    if time.is_ok() && text.contains('M') {
-        log::say(&format_args!(
-            "warning: in {text}, M means months: use m for minutes, or spell out months"
-        ));
-    }
-    if let Ok(time) = time
-        && has_space_in_number(text)
-    {
-        log::say(&format_args!(
-            "warning: a space inside a number is ignored, so {text:?} means {}: \
-             give each number a unit, as in 1h30m",
-            for_people(time)
-        ));
-    }
-    time.map_err(|error| match error {
-        DurationError::NumberOverflow => "this duration is too long".to_owned(),
-        _ => EXAMPLES.to_owned(),
-    })
+    parse_without_overflow(&format!("{text}{unit}"))
 }
 
 /// Whether a number contains a space. humantime ignores it, so `1 30m` means 130 minutes.
@@ -89,6 +82,15 @@ pub(crate) fn standby_interval(text: &str) -> Result<Duration, String> {
     Ok(interval)
 }
 
+/// Parses a period, which is a duration or a word.
+fn period(text: &str) -> Result<Per, String> {
+    let per = match parse(text) {
+        Ok(_) => Per::try_from(duration(text)?),
+        Err(_) => text.parse(),
+    };
+    per.map_err(|error| error.to_string())
+}
+
 /// Parses the period of `--once-per`, and offers the period names to shell completion.
 #[derive(Clone)]
 pub(crate) struct PerParser;
@@ -102,8 +104,7 @@ impl TypedValueParser for PerParser {
         argument: Option<&Arg>,
         value: &OsStr,
     ) -> Result<Per, clap::Error> {
-        let parse = |text: &str| duration(text).map_or_else(|_| text.parse(), Per::try_from);
-        parse.parse_ref(command, argument, value).map_err(|error| {
+        period.parse_ref(command, argument, value).map_err(|error| {
             let of_word = PossibleValuesParser::new(WORDS).parse_ref(command, argument, value);
             let is_typo = |it: &clap::Error| it.get(ContextKind::SuggestedValue).is_some();
             let is_word = !value.as_encoded_bytes().iter().any(u8::is_ascii_digit);

@@ -115,13 +115,11 @@ fn the_history_names_the_limit_of_a_hold() {
 }
 
 #[test]
-fn json_escapes_control_characters_and_months_cause_a_warning() {
+fn json_escapes_control_characters() {
     let (stage, key) = (Stage::new(), "é\u{9b}\u{202e}");
     let line = printed(stage.tool(["status", "--json", "-k", key]));
     assert!(line.contains(r"é\u009b\u202e"), "{line}");
     assert_eq!(line.parse::<Value>().unwrap()["key"], key);
-    let (_, said) = told(stage.tool(["jobs", "--max-age", "30M"]));
-    assert_eq!(said.matches("M means months").count(), 1, "{said}");
 }
 
 #[test]

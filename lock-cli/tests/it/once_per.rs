@@ -215,7 +215,7 @@ fn a_length_is_one_period_however_it_is_written() {
         let job = stage.run(&format!("--once-per {period} {zone}"), "true");
         assert_eq!(code(job), expected, "{period}");
     }
-    for period in ["7m", "90m", "5h", "0m", "15M", "15"] {
+    for period in ["7m", "90m", "5h", "0m", "15"] {
         let (code, said) = told(stage.run(&format!("--once-per {period}"), "true"));
         assert!(code == 64 && said.contains("--every"), "{period}: {said}");
     }
@@ -232,20 +232,24 @@ fn a_start_just_before_the_next_period_is_reported_even_to_cron() {
 }
 
 #[test]
-fn an_offset_whose_sign_misleads_gets_a_warning() {
+fn an_offset_whose_sign_misleads_is_rejected() {
     let stage = Stage::new();
-    for (zone, warns) in [
-        ("UTC+8", true),
-        ("GMT-5", true),
-        ("UTC", false),
-        ("GMT+0", false),
-        ("Etc/GMT+8", true),
-        (":etc/gmt-14", true),
-        ("Etc/GMT-0", false),
+    for (zone, expected) in [
+        ("UTC+8", 64),
+        ("gmt-5", 64),
+        ("UTC+05:30", 64),
+        ("UTC", 1),
+        ("GMT+0", 1),
+        ("Etc/GMT+8", 1),
+        (":etc/gmt-14", 1),
     ] {
         let (code, said) = told(stage.run(&format!("--once-per day --time-zone {zone}"), "false"));
-        assert_eq!((code, said.contains("west")), (1, warns), "{zone}: {said}");
+        let has_advice = said.contains("Asia/Shanghai");
+        assert_eq!((code, has_advice), (expected, code == 64), "{zone}: {said}");
     }
+    let mut job = stage.run("--once-per day", "false");
+    job.env("TZ", "UTC+8").env_remove("CRON_TZ");
+    assert_eq!(told(job), (1, String::new()));
 }
 
 #[test]

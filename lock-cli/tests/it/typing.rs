@@ -83,33 +83,42 @@ fn each_command_has_a_manual_page() {
 }
 
 #[test]
-fn months_and_line_ends_cause_a_warning_and_keep_their_meaning() {
-    for stage in Stage::of_each_store() {
-        let (code, said) = told(stage.run("--every 10M --busy-code 0", "true"));
-        assert!(code == 0 && said.contains("M means months"), "{said}");
-        assert!(printed(stage.tool(["status", "--all", "-k", "k"])).contains("301d"));
-        for key in ["k\r", "k\n", "\u{feff}k"] {
-            let (code, said) = told(stage.tool(["run", "-n", "-k", key, "--", "false"]));
-            assert!(code == 1 && said.contains("different lock"), "{said}");
-        }
+fn an_ambiguous_duration_is_rejected() {
+    let stage = Stage::new();
+    for (option, time, advice) in [
+        ("--every", "10M", "m for minutes"),
+        ("--wait", "1h30M", "m for minutes"),
+        ("--once-per", "15M", "m for minutes"),
+        ("--every", "1 30m", "1h30m"),
+        ("--wait", "1\t30s", "1h30m"),
+        ("--ttl", "1 .5h", "1h30m"),
+        ("--once-per", "1 5m", "1h30m"),
+    ] {
+        let (code, said) = told(stage.tool(["run", "-k", "k", option, time, "--", "false"]));
+        assert!(code == 64 && said.contains(advice), "{time}: {said}");
+    }
+    for time in ["1h 30 m", "10months"] {
+        let command = stage.tool(["run", "-k", "k", "--every", time, "--", "false"]);
+        assert_eq!(told(command), (1, String::new()), "{time}");
     }
 }
 
 #[test]
-fn a_space_inside_a_number_causes_a_warning_and_keeps_its_meaning() {
+fn a_key_with_an_invisible_character_cannot_be_acquired_but_can_be_released() {
     let stage = Stage::new();
-    for (key, option, time, meaning) in [
-        ("a", "--every", "1 30m", Some("2h 10m")),
-        ("b", "--wait", "1\t30s", Some("2m 10s")),
-        ("c", "--ttl", "1 .5h", Some("1h 30m")),
-        ("d", "--once-per", "1 5m", Some("15m")),
-        ("e", "--every", "1h 30 m", None),
-    ] {
-        let (code, said) = told(stage.tool(["run", "-k", key, option, time, "--", "false"]));
-        let warning = meaning.map(|meaning| format!("means {meaning}:"));
-        assert_eq!(code, 1, "{said}");
-        assert_eq!(said.contains("space"), warning.is_some(), "{time}: {said}");
-        assert!(said.contains(&warning.unwrap_or_default()), "{said}");
+    for key in ["k\r", "k\n", "\u{feff}k"] {
+        for words in [
+            &["run", "-k", "a", "-k", key][..],
+            &["run", "-k", "a", "-p", key],
+            &["lead", "-k", key],
+        ] {
+            let (code, said) = told(stage.tool(words.iter().copied().chain(["--", "false"])));
+            assert!(code == 64 && said.contains("remove"), "{words:?}: {said}");
+        }
+        stage.server.cli(&["SET", key, "other-client"]);
+        assert!(printed(stage.tool(["status", "-k", key])).contains("held"));
+        printed(stage.tool(["release", "--force", "-k", key]));
+        assert_eq!(printed(stage.tool(["status", "-k", key])), "free\n");
     }
 }
 

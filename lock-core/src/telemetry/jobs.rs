@@ -196,11 +196,3 @@ pub(crate) fn history_not_written(error: &LockError) {
         );
     });
 }
-
-/// The name of a time zone is misleading.
-pub(crate) fn misleading_zone(zone: &str, advice: &str) {
-    catch_panic(|| {
-        #[cfg(feature = "tracing")]
-        tracing::warn!(target: "fencelock", zone, "in this time zone, {advice}");
-    });
-}

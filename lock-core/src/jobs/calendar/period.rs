@@ -76,13 +76,6 @@ impl Period {
         Self::new(per, now, zone::named(zone)?)
     }
 
-    /// For the CLI: the warning for a misleading time zone name, if it needs one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn __zone_warning(zone: &str) -> Option<&'static str> {
-        zone::warning(zone)
-    }
-
     fn new(per: Per, now: SystemTime, zone: TimeZone) -> Result<Self, LockError> {
         let now = Timestamp::try_from(now).map_err(invalid)?;
         let bounds = Bounds::around(per, now, zone).map_err(invalid)?;

@@ -5,12 +5,11 @@
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::sync::{Mutex, Once};
+use std::sync::Mutex;
 
 use jiff::tz::TimeZone;
 
 use crate::runtime::mutex::lock;
-use crate::telemetry;
 use crate::types::error::LockError;
 
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -26,25 +25,35 @@ pub(super) fn of_system() -> Result<TimeZone, LockError> {
     let name = variable
         .as_ref()
         .map(|it| it.to_string_lossy().into_owned());
-    name.iter().for_each(|name| warn(name));
     match (
         or_last(Source::System(variable), TimeZone::try_system().ok()),
         name,
     ) {
         (Some(zone), _) => Ok(zone),
-        (None, Some(name)) => named(&name),
+        (None, Some(name)) => find(&name),
         // Fall back to UTC, as the C library and therefore cron do.
         (None, None) => Ok(TimeZone::UTC),
     }
 }
 
-/// Parses `name` like a value of the `TZ` environment variable. UTC needs no time zone database.
+/// The zone that an option names. Unlike `TZ`, an option may not be an offset such as `UTC+8`.
 pub(super) fn named(name: &str) -> Result<TimeZone, LockError> {
+    if is_ambiguous_offset(name) {
+        let advice = format!(
+            "{name:?} is ambiguous, because + means west of Greenwich in POSIX, and east in \
+             everyday use; write a name such as Asia/Shanghai"
+        );
+        return Err(LockError::invalid("time zone", advice));
+    }
+    find(name)
+}
+
+/// Parses `name` like a value of the `TZ` environment variable. UTC needs no time zone database.
+fn find(name: &str) -> Result<TimeZone, LockError> {
     let file = name.trim_start_matches(':').to_ascii_lowercase();
     if matches!(&*file, "utc" | "etc/utc") {
         return Ok(TimeZone::UTC);
     }
-    warn(name);
     let found = TimeZone::get(&file).ok();
     let zone = or_last(Source::Database(file), found).or_else(|| TimeZone::posix(name).ok());
     zone.ok_or_else(|| {
@@ -65,22 +74,10 @@ fn or_last(source: Source, found: Option<TimeZone>) -> Option<TimeZone> {
     Some(zone)
 }
 
-/// The warning for a name such as `UTC+8` or `Etc/GMT+8`.
-pub(super) fn warning(name: &str) -> Option<&'static str> {
+/// Whether `name` is like `UTC+8` or `GMT-5`. `Etc/GMT+8` is a name in the time zone database.
+fn is_ambiguous_offset(name: &str) -> bool {
     let name = name.to_ascii_uppercase().replace("GMT", "UTC");
-    let name = name.trim_start_matches(':').trim_start_matches("ETC/");
-    let offset = name.strip_prefix("UTC")?.strip_prefix(['+', '-'])?;
-    let advice = "+ means west of Greenwich and - east, as in POSIX: \
-                  write a name such as Asia/Shanghai";
-    offset
-        .contains(|digit| ('1'..='9').contains(&digit))
-        .then_some(advice)
-}
-
-/// Warns once per process, because a job looks up its zone again every few seconds.
-fn warn(name: &str) {
-    static WARNED: Once = Once::new();
-    if let Some(advice) = warning(name) {
-        WARNED.call_once(|| telemetry::jobs::misleading_zone(name, advice));
-    }
+    let offset = name.strip_prefix("UTC");
+    let offset = offset.and_then(|offset| offset.strip_prefix(['+', '-']));
+    offset.is_some_and(|offset| offset.contains(|digit| ('1'..='9').contains(&digit)))
 }
