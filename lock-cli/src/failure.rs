@@ -37,9 +37,9 @@ impl Failure {
 
 /// The statement that creates the table of the locks.
 #[cfg(feature = "postgres")]
-const TABLE: &str = fencelock::PostgresBackend::TABLE;
+pub(crate) const TABLE: &str = fencelock::PostgresBackend::TABLE;
 #[cfg(not(feature = "postgres"))]
-const TABLE: &str = "";
+pub(crate) const TABLE: &str = "";
 
 /// Adds context that only the CLI has to a library error: the password file in use, or the
 /// statement that creates a missing table.

@@ -10,10 +10,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, SyncSender};
 use std::thread;
 
+use fencelock::backend::kit::Quoted;
 use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Level, Metadata, Subscriber, span};
 
+use crate::failure::TABLE;
 use crate::store::password::hide_user;
 
 /// The capacity of the queue of unwritten lines. Further lines are dropped.
@@ -95,7 +97,24 @@ fn write(text: &impl Display) {
 
 /// Formats `text` as a line of this program's output.
 pub(crate) fn line(text: &impl Display) -> String {
-    format!("fencelock: {}\n", hide_user(&text.to_string()))
+    format!("fencelock: {}\n", printable(&text.to_string()))
+}
+
+/// Prepares a message for a terminal or a log. A path or a server's error can contain control
+/// characters, which could forge a line or manipulate the terminal, so they are escaped.
+pub(crate) fn printable(text: &str) -> String {
+    let text = hide_user(text);
+    // The user copies this statement, so it keeps its lines.
+    let statement = format!("\n{TABLE}");
+    let (message, statement) = match text.strip_suffix(&statement) {
+        Some(message) => (message, statement.as_str()),
+        None => (text.as_str(), ""),
+    };
+    let escape = |character: char| match character {
+        ' '..='~' => character.to_string(),
+        _ => Quoted(&character.to_string()).to_string().replace('"', ""),
+    };
+    message.chars().map(escape).collect::<String>() + statement
 }
 
 /// Prints events as lines. It has no spans, and ignores other libraries, which may log secrets.

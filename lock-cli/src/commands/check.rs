@@ -7,6 +7,7 @@ use serde_json::json;
 use crate::commands::inspect::print_line;
 use crate::exit;
 use crate::failure::{Failure, explain};
+use crate::log::printable;
 use crate::options::args::Check;
 use crate::store::password::hide_user;
 use crate::store::{Connecting, open};
@@ -42,13 +43,13 @@ fn as_text(findings: &[Finding]) -> Vec<String> {
         let (verdict, topic) = (finding.verdict, finding.topic);
         lines.push(format!(
             "{verdict:<8} {topic:<11} {}",
-            hide_user(&explain(&finding.text, finding.cause))
+            explain(&finding.text, finding.cause)
         ));
         if let Some(advice) = &finding.advice {
             lines.push(format!("{:<8} {:<11} {advice}", "", "to do:"));
         }
     }
-    lines
+    lines.iter().map(|line| printable(line)).collect()
 }
 
 fn as_json(finding: &Finding) -> String {

@@ -188,3 +188,30 @@ fn a_success_after_a_signal_that_counts_as_a_failure_is_reported() {
         );
     }
 }
+
+#[cfg(feature = "files")]
+#[test]
+fn control_characters_in_a_path_are_escaped() {
+    let stage = Stage::new();
+    fs::write(stage.path("file"), "").unwrap();
+    let url = format!("file://{}/a%0Ab%1B[2J", stage.path("file").display());
+    for words in ["run -k k -- true", "check"] {
+        let mut command = stage.tool(words.split(' '));
+        command.env("LOCK_URL", &url);
+        let output = crate::common::output(command);
+        let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        assert!(text.contains(r"a\nb\u{1b}[2J"), "{text:?}");
+        assert!(!text.contains('\u{1b}'), "{text:?}");
+    }
+}
+
+#[test]
+fn control_characters_in_the_error_of_a_server_are_escaped() {
+    let (stage, server) = (Stage::new(), PostgresServer::start());
+    let mut command = stage.run("--try", "true");
+    let url = format!("{}x%0Ay%1B[2J", server.url());
+    command.env("LOCK_URL", url);
+    let (_, said) = told(command);
+    assert!(said.contains(r"x\ny\u{1b}[2J"), "{said:?}");
+    assert_eq!(said.lines().count(), 1, "{said:?}");
+}
