@@ -8,9 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::backend::kit::warn;
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, LockKey};
+use percent_encoding::{AsciiSet, CONTROLS, percent_encode};
 
 use crate::error::{failed, of_kind};
 use crate::os;
+
+/// The characters that must be encoded in the path of a URL.
+const RESERVED_IN_PATH: &AsciiSet = &CONTROLS.add(b' ').add(b'#').add(b'%').add(b'?');
 
 #[derive(Debug)]
 pub(crate) struct Directory {
@@ -83,10 +87,11 @@ impl Directory {
         let Some(kind) = kind.filter(|_| !self.allows_network) else {
             return Ok(());
         };
+        let path = percent_encode(self.path.as_os_str().as_encoded_bytes(), RESERVED_IN_PATH);
         Err(BackendError::permanent(format!(
             "{} is on a network file system ({kind}), where two machines can get the same file \
              lock and have different clocks: use a local directory or a server. If only this \
-             machine uses it, add ?allow_network=true to the URL",
+             machine uses it, name it with the URL file://{path}?allow_network=true",
             self.path.display()
         )))
     }
@@ -153,5 +158,17 @@ mod tests {
         assert_eq!(error.kind(), BackendErrorKind::Permanent);
         assert!(error.to_string().contains("(NFS), where two machines"));
         nfs(true).unwrap();
+    }
+
+    /// The user of `fencelock --local` has no URL to which a parameter could be added.
+    #[cfg(unix)]
+    #[test]
+    fn the_error_for_a_network_file_system_has_the_whole_url_that_allows_it() {
+        let path = std::path::PathBuf::from("/nas/a b?%41/.local");
+        let directory = Directory::new(path.clone(), false);
+        let error = directory.refuse_network(Some("NFS".into())).unwrap_err();
+        let text = error.to_string();
+        let url = text.rsplit(' ').next().unwrap();
+        assert_eq!(crate::url::parse(url).unwrap(), (path, true));
     }
 }

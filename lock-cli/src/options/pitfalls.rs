@@ -33,7 +33,7 @@ pub(crate) fn check_keys(matches: &ArgMatches) -> Result<(), clap::Error> {
 }
 
 /// Suggests the right option if the user has swapped its letters. clap has no suggestion for short
-/// names, such as `--kye`.
+/// names, such as `--kye`. Also replaces clap's tip for the option `-c` of flock(1).
 pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
     let sorted = |name: &str| {
         let mut letters: Vec<_> = name.trim_start_matches('-').chars().collect();
@@ -46,6 +46,15 @@ pub(crate) fn with_suggestion(mut error: clap::Error) -> clap::Error {
         (task, error.get(ContextKind::InvalidArg))
         && error.kind() == ErrorKind::UnknownArgument
     {
+        if matches!(task.get_name(), "run" | "lead") && matches!(&**typed, "-c" | "--command") {
+            let tip = "for a shell command, use `-- sh -c 'COMMAND'`";
+            error.remove(ContextKind::SuggestedArg);
+            error.insert(
+                ContextKind::Suggested,
+                ContextValue::StyledStrs(vec![tip.into()]),
+            );
+            return error;
+        }
         let mut options = task.get_arguments().filter_map(clap::Arg::get_long);
         if let Some(option) = options.find(|option| sorted(option) == sorted(typed)) {
             error.insert(

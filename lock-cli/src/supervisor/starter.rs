@@ -9,11 +9,15 @@
 //! standard input. If that time has passed, or the socket was closed because `fencelock` is gone,
 //! the starter exits without running the command.
 
-use std::io::{self, IoSlice, IoSliceMut};
+use std::env;
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, IoSlice, IoSliceMut, Read as _};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
 use std::process::Command;
 
 use rustix::net::{
@@ -73,6 +77,13 @@ pub(crate) fn run(start: &Start) -> Failure {
     let error = Command::new(program).args(arguments).envs(marker).exec();
     let message = format!("cannot run {program:?}: {error}");
     match error.kind() {
+        io::ErrorKind::NotFound if is_script_with_crlf(program) => {
+            let hint = format!(
+                "cannot run {program:?}: its first line ends in CRLF, so its interpreter is not \
+                 found: convert the line endings to LF, for example with dos2unix"
+            );
+            Failure::new(exit::NOT_FOUND, hint)
+        }
         io::ErrorKind::NotFound if is_shell_command(&program.to_string_lossy()) => {
             let hint = format!("{message}; for a shell command, use `-- sh -c {program:?}`");
             Failure::new(exit::NOT_FOUND, hint)
@@ -80,6 +91,24 @@ pub(crate) fn run(start: &Start) -> Failure {
         io::ErrorKind::NotFound => Failure::new(exit::NOT_FOUND, message),
         _ => Failure::new(exit::NOT_EXECUTABLE, message),
     }
+}
+
+/// Whether `program` is a script whose `#!` line ends in CRLF. The system takes the carriage return
+/// as part of the interpreter's name.
+fn is_script_with_crlf(program: &OsStr) -> bool {
+    /// Linux reads no more of that line.
+    const MAX_LINE: u64 = 256;
+    let directories = match program.as_encoded_bytes().contains(&b'/') {
+        true => vec![PathBuf::new()],
+        false => env::split_paths(&env::var_os("PATH").unwrap_or_default()).collect(),
+    };
+    let paths = directories.iter().map(|directory| directory.join(program));
+    let mut files = paths.filter(|path| path.is_file()).flat_map(File::open);
+    files.any(|file| {
+        let mut line = Vec::new();
+        let _ = BufReader::new(file.take(MAX_LINE)).read_until(b'\n', &mut line);
+        line.starts_with(b"#!") && line.ends_with(b"\r\n")
+    })
 }
 
 /// Whether `program` looks like a shell command line, such as `echo a | wc`.

@@ -52,6 +52,7 @@ mod standby;
 mod takeover;
 #[cfg(target_os = "linux")]
 mod terminal;
+mod tips;
 #[cfg(target_os = "linux")]
 mod tree;
 mod typing;
