@@ -15,8 +15,8 @@ pub(crate) const SYSTEM: u8 = 71;
 /// Another client holds the lock (`EX_TEMPFAIL`: try again later).
 pub(crate) const BUSY: u8 = 75;
 
-/// The lock was lost, and the command was terminated or did not start. Or its background processes
-/// did not end in time.
+/// The lock was lost, or the command's background processes did not end in time. A command that has
+/// failed by itself keeps its own code.
 pub(crate) const LOST: u8 = 79;
 
 /// The job has reached the limit of `--max-starts`, and its period is not done.

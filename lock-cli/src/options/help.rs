@@ -158,6 +158,10 @@ If the lock is lost:
   or within a second if another client already holds it. With the default ttl of 30s, the
   command has about 10 seconds to exit after SIGTERM: see --grace.
 
+  The store may reveal a loss only when the command has ended. The exit code is then 79 instead of
+  0, because another holder may have run at the same time. The success of a job with --once-per
+  stays recorded. A command that has failed keeps its exit code. A release that fails is no loss.
+
   A second process, the enforcer, sends these signals even if fencelock itself is stopped or killed.
   If both are killed at the same time, only the command itself gets SIGTERM, and only on Linux.
 
@@ -270,8 +274,8 @@ Exit codes:
    75  another client holds the lock (--busy-code changes this code), the period is done
        (--done-code), the next start is not due (--backoff, also --busy-code), or an outer
        fencelock holds the lock and waiting would deadlock
-   79  the lock was lost, and the command was terminated or did not start; or its background
-       processes did not end in time
+   79  the lock was lost, so the command did not start, was terminated, or has succeeded without
+       the lock; or its background processes did not end in time
    80  the job has reached the limit of --max-starts, and its period is not done
   126  the command cannot be executed
   127  the command was not found";
@@ -290,7 +294,8 @@ How it works:
   you can send a reload signal to all machines. A standby does exit if its terminal is closed.
 
   When the command exits by itself, its background processes get --grace to finish. Then fencelock
-  releases the lock and exits with the same code, and another machine takes over immediately.
+  releases the lock and exits with the same code, and another machine takes over immediately. If the
+  lock turns out to be lost by then, the command does not restart, and 79 replaces the exit code 0.
 
   To rejoin the election, restart fencelock, for example with systemd. In the unit, set
   KillMode=mixed, so that the command gets SIGTERM only once, and SuccessExitStatus=143, which is

@@ -194,7 +194,7 @@ fn a_loss_that_only_the_release_finds_is_reported_and_keeps_the_exit_code() {
     std::fs::write(stage.path("go"), "").unwrap();
     let ended = tool.output();
     let said = String::from_utf8_lossy(&ended.stderr);
-    assert!(said.contains("lost before it could be released"), "{said}");
+    assert!(said.contains("lost the lock"), "{said}");
     assert_eq!(ended.status.code(), Some(5));
 }
 

@@ -24,6 +24,7 @@ mod fred;
 mod inspect;
 mod jobs;
 mod killed;
+mod late_loss;
 mod lead;
 mod loss;
 mod max_starts;

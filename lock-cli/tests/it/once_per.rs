@@ -259,7 +259,7 @@ fn a_forced_release_just_before_the_end_of_a_job_is_reported() {
     // An empty variable counts as unset.
     job.env("LOCK_PASSWORD_FILE", "");
     let (code, said) = told(job);
-    assert!(code == 0 && said.contains("without its lock"), "{said}");
+    assert!(code == 79 && said.contains("without the lock"), "{said}");
 }
 
 #[test]

@@ -351,8 +351,9 @@ impl Held {
         }
     }
 
-    /// Releases the locks, or uses up the period. Only a failed release returns an error. If a job
-    /// `was_stopped` and has failed, its start does not count towards `--max-starts`.
+    /// Releases the locks, or uses up the period. Only a loss and a failed release return an
+    /// error. If a job `was_stopped` and has failed, its start does not count towards
+    /// `--max-starts`.
     pub(crate) async fn end(
         self,
         store: &Store,
@@ -383,7 +384,11 @@ impl Held {
                 log::step(&format_args!(
                     "recording {period} as done, and releasing the lock"
                 ));
-                job.done().await
+                match job.done().await {
+                    // The success is recorded even if the release reveals a loss.
+                    Err(error) if error.is_lost() => return Err(error),
+                    recorded => recorded,
+                }
             }
         };
         if let Err(error) = used_up {
@@ -392,6 +397,9 @@ impl Held {
                 "the command has {result}, but may run again too early, because recording this run \
                  failed: {error}"
             ));
+            if error.is_lost() {
+                return Err(error);
+            }
         }
         Ok(())
     }

@@ -42,6 +42,9 @@ const CLEANUP_AFTER_LOSS: Duration = Duration::from_secs(1);
 /// How long before the deadline the command is killed: a quarter of the grace, within these bounds.
 const MARGIN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
 
+/// The consequence of a loss that is noticed after the command has exited.
+const RAN_WITHOUT_LOCK: &str = "the last part of the command may have run without the lock";
+
 /// Takes the lock and runs the command. Returns the exit code.
 pub(crate) async fn run(run: Run) -> Result<u8, Failure> {
     let mut signals = Signals::new(run.leads)?;
@@ -104,17 +107,12 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     // The shutdown retries any release that got no response.
     let cleanup = store.locks.shutdown();
     let is_free = match &result {
-        Ok(Ended::Lost) => timeout(CLEANUP_AFTER_LOSS, cleanup).await.is_ok(),
+        Ok(Ended::Lost | Ended::LostAfterExit(_)) => {
+            timeout(CLEANUP_AFTER_LOSS, cleanup).await.is_ok()
+        }
         _ => cleanup.await,
     };
     let (code, released) = match result? {
-        Ended::Exited(code, _) if store.locks.__has_unrecorded_job() => {
-            print_error(
-                &"the job may run again after a day, although it has succeeded: the store did not \
-                  extend the lifetime of the entry that records the success",
-            );
-            return Ok(code);
-        }
         Ended::Exited(code, released) => (code, released),
         Ended::Recording(code) if !is_free => {
             print_error(
@@ -125,14 +123,31 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         }
         Ended::Recording(code) => return Ok(code),
         Ended::Lost => return Ok(exit::LOST),
+        Ended::LostAfterExit(code) => return Ok(code_after_loss(code)),
     };
-    if let Some(error) = released.err().filter(|_| !is_free) {
+    let is_unrecorded = store.locks.__has_unrecorded_job();
+    if is_unrecorded {
+        print_error(
+            &"the job may run again after a day, although it has succeeded: the store did not \
+              extend the lifetime of the entry that records the success",
+        );
+    }
+    if let Err(LockError::Lost { reason, .. }) = released {
+        print_error(&format_args!("lost the lock: {reason}; {RAN_WITHOUT_LOCK}"));
+        return Ok(code_after_loss(code));
+    }
+    if let Some(error) = released.err().filter(|_| !is_free && !is_unrecorded) {
         print_error(&format_args!(
             "the command has ended, but the release of its lock is not confirmed, so the lock may \
              stay busy until it expires: {error}"
         ));
     }
     Ok(code)
+}
+
+/// The exit code for a command that has exited by itself with `code`, but whose lock was lost.
+const fn code_after_loss(code: u8) -> u8 {
+    if code == 0 { exit::LOST } else { code }
 }
 
 /// Rejects an invalid key or label before anything is sent.
@@ -190,8 +205,11 @@ enum Ended {
     /// The command exited with this code, and its success is still being recorded in the
     /// background.
     Recording(u8),
-    /// The lock was lost.
+    /// The lock was lost, and the command was terminated or did not start.
     Lost,
+    /// The lock was lost, but the command exited by itself with this code. `lead` does not restart
+    /// such a command.
+    LostAfterExit(u8),
 }
 
 /// Waits for the takeover delay, if there is one, and then runs the command.
@@ -297,6 +315,7 @@ async fn hold(
             () = sleep(left.min(interval).min(running.until_search())) => {}
         }
     };
+    let own_exit = running.exited().filter(|_| !signals.must_end);
     let was_held_too_long = is_held_too_long(run, &start);
     // Drain pending signals. A service manager signals the command too, so the command may have
     // exited before this process saw its own signal.
@@ -410,10 +429,7 @@ async fn hold(
                 Err(_) => Ended::Recording(code),
             });
         }
-        Outcome::Exited(_) if in_time => (
-            loss_reason(run, &guard, &start),
-            "the last part of the command may have run without the lock",
-        ),
+        Outcome::Exited(_) if in_time => (loss_reason(run, &guard, &start), RAN_WITHOUT_LOCK),
         Outcome::Exited(_) | Outcome::TimedOut => {
             (loss_reason(run, &guard, &start), "ended the command")
         }
@@ -446,7 +462,10 @@ async fn hold(
         };
         let _ = timeout(limit, job.failed_with(cause)).await;
     }
-    Ok(Ended::Lost)
+    Ok(match own_exit {
+        Some(status) if in_time => Ended::LostAfterExit(code_of(status)),
+        _ => Ended::Lost,
+    })
 }
 
 /// Whether a command that has run since `start` must end because of `--hold-at-most`.
