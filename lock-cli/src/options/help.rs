@@ -147,8 +147,8 @@ Background processes:
 
   The wait ends at the limit of --hold-at-most, or without that option after 20 ttls, which is 10
   minutes by default. fencelock then terminates the processes, names them, and exits with 79. With
-  --every, that run uses up the interval, because a repeated run would be cut off too. After a
-  signal or a lost lock, the job can run again.
+  --once-per or --every, that run uses up the period, because a repeated run would be cut off too.
+  `fencelock jobs` shows a failure. After a signal or a lost lock, the job can run again.
 
   If the command fails, its background processes get --grace to finish, and are then terminated.
 

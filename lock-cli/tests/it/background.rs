@@ -68,10 +68,15 @@ fn a_forgotten_helper_fails_the_run_after_twenty_ttls() {
 }
 
 #[test]
-fn a_forgotten_helper_fails_a_job_at_the_limit_of_the_hold() {
+fn a_forgotten_helper_fails_a_job_and_uses_up_its_period() {
     let stage = Stage::new();
     let options = format!("{} --grace 5s --hold-at-most 9s", daily());
     assert_helper_is_ended(&stage, &options);
+    assert_eq!(
+        code(stage.run(&format!("{options} --done-code 9"), "true")),
+        9
+    );
+    assert_eq!(code(stage.tool(["jobs", "--max-age", "1h"])), 1);
     let jobs = printed(stage.tool(["jobs"]));
     assert!(jobs.contains("failed (held too long)"), "{jobs}");
 }

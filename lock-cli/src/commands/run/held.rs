@@ -374,9 +374,14 @@ impl Held {
                 return locks.release().await;
             }
             (Self::Locks(locks), Some(interval)) => keep(store, run, locks, interval).await,
-            (Self::Job(job), _) => {
+            (Self::Job(mut job), _) => {
                 if let Some(cause) = failure {
                     log::step(&"recording the failure, and releasing the lock");
+                    if is_final && let Err(error) = job.__use_up_period().await {
+                        print_error(&format_args!(
+                            "the job may run again, because recording this run failed: {error}"
+                        ));
+                    }
                     job.__failed_with(cause, was_stopped).await;
                     return Ok(());
                 }

@@ -239,6 +239,17 @@ impl PeriodGuard {
         self.__failed_with(cause, false).await;
     }
 
+    /// For the CLI: marks the period as done without a success, as `any_result` does before a run.
+    #[doc(hidden)]
+    pub async fn __use_up_period(&mut self) -> Result<(), LockError> {
+        let Some(key) = self.room.take() else {
+            return Ok(());
+        };
+        let mut note = NoteWriter::new(&self.run.lock, key, JobState::Started, &self.run.period)?;
+        let last_try = Moment::now().after(self.guard.remaining());
+        self.guard.run(note.write(last_try)).await?
+    }
+
     /// Like `failed_with`, for the CLI. It records the signal or the exit code as the `cause`, and
     /// says separately whether the job `was_stopped`.
     #[doc(hidden)]
