@@ -21,9 +21,9 @@ use crate::store::password::hide_user;
 /// The capacity of the queue of unwritten lines. Further lines are dropped.
 const MAX_WAITING: usize = 1000;
 
-/// The field that identifies the library's warnings about a lost lock. These events are suppressed,
-/// because the CLI prints its own messages for them.
-const LOSS_FIELD: &str = "held";
+/// The fields that identify the library's warnings about a lost lock and an overdue job. These
+/// events are suppressed, because the CLI prints its own messages for them.
+const REPORTED_FIELDS: [&str; 2] = ["held", "running"];
 
 /// The queue of the writer thread. Both are created for the first queued line.
 static QUEUE: OnceLock<SyncSender<Item>> = OnceLock::new();
@@ -122,9 +122,10 @@ struct Printer(LevelFilter);
 
 impl Subscriber for Printer {
     fn enabled(&self, event: &Metadata<'_>) -> bool {
+        let is_reported = |name: &&str| event.fields().field(name).is_some();
         event.target() == "fencelock"
             && *event.level() <= self.0
-            && event.fields().field(LOSS_FIELD).is_none()
+            && !REPORTED_FIELDS.iter().any(is_reported)
             // Latency warnings need `--verbose`: they are not failures, and cron mails all output.
             && (self.0 >= LevelFilter::INFO || event.fields().field("latency").is_none())
     }

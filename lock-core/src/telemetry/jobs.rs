@@ -76,7 +76,12 @@ impl<'a> JobLog<'a> {
             reason: Some(format!("the run of {running} holds the lock")),
             ..self.report(Severity::MissedWork, message, None)
         };
-        report.send();
+        report.print("warning");
+        // The command recognizes this event by its field `running`, and prints its own message.
+        catch_panic(|| {
+            #[cfg(feature = "tracing")]
+            tracing::warn!(target: "fencelock", job = self.name, period, running, "{message}");
+        });
     }
 
     /// The job has not acquired its lock, and will retry.
