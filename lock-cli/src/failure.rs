@@ -48,7 +48,8 @@ pub(crate) fn explain(text: &str, cause: Option<BackendErrorCause>) -> String {
         (Some(BackendErrorCause::Credentials), Some(file)) => {
             format!("{text}; {}", file.describe())
         }
-        (Some(BackendErrorCause::MissingTable), _) => {
+        // Only the advice for PostgreSQL refers to this constant, which an operator cannot read.
+        (Some(BackendErrorCause::MissingTable), _) if text.contains("PostgresBackend::TABLE") => {
             format!("{text}, or with this statement:\n{TABLE}")
         }
         _ => text.to_owned(),

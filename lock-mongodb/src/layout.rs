@@ -1,7 +1,7 @@
 //! Creates the collection, and rejects one on which locks would not exclude each other.
 
 use futures_util::TryStreamExt as _;
-use lock_core::backend::BackendError;
+use lock_core::backend::{BackendError, BackendErrorCause};
 use mongodb::bson::{Document, doc};
 use mongodb::error::Error;
 
@@ -64,6 +64,7 @@ pub(crate) async fn check(server: &Server) -> Result<Layout, BackendError> {
         let error =
             BackendError::permanent(format!("the collection {} does not exist", server.url()));
         return Err(error
+            .with_cause(BackendErrorCause::MissingTable)
             .with_advice("run `fencelock init`, or call `create_collection` or `Store::set_up`"));
     }
     Ok(layout)

@@ -175,6 +175,11 @@ fn ends_are_told_apart_on_mysql() {
         Stage::new(),
         lock_testkit::server::MysqlServer::start_with(&[]),
     );
+    let (_, said) = told(stage.tool(["status", "--key", "k", "--url", &server.url()]));
+    assert!(
+        said.contains("fencelock init") && !said.contains("CREATE TABLE"),
+        "{said}"
+    );
     assert_eq!(code(stage.tool(["init", "--url", &server.url()])), 0);
     assert_ends_are_told_apart(&[("LOCK_URL", &server.url())]);
 }

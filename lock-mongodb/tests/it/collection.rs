@@ -35,6 +35,9 @@ async fn a_missing_collection_is_named_and_the_same_client_works_after_its_creat
         !error.is_retryable() && error.to_string().contains("fencelock init"),
         "{error}"
     );
+    // Jobs and candidates wait for a migration only if they know this cause.
+    assert!(matches!(error, lock_core::LockError::Backend { source, .. }
+        if source.known_cause() == Some(lock_core::backend::BackendErrorCause::MissingTable)));
 
     let backend = MongodbBackend::connect(&url).await.unwrap();
     for _ in 0..2 {

@@ -1,12 +1,13 @@
 //! The errors of a call after the ordinary mistakes and outages.
 
-use lock_core::Locks;
+use lock_core::backend::BackendErrorCause;
+use lock_core::{LockError, Locks};
 use lock_mysql::MysqlBackend;
 use lock_testkit::server::{MysqlServer, Port};
 
 use crate::support::*;
 
-async fn assert_call_fails(url: String, cause: &str, is_retryable: bool) {
+async fn assert_call_fails(url: String, cause: &str, is_retryable: bool) -> LockError {
     let backend = MysqlBackend::builder(url).connect_lazy().unwrap();
     let lock = Locks::new(backend).lock("k").with_ttl(300 * SECOND);
     let lock = lock.with_op_timeout(30 * SECOND);
@@ -14,6 +15,7 @@ async fn assert_call_fails(url: String, cause: &str, is_retryable: bool) {
     assert!(error.to_string().contains(cause), "{cause}: {error}");
     assert_eq!(error.is_retryable(), is_retryable, "{error}");
     assert!(!format!("{error:?}").contains("secret"), "{error:?}");
+    error
 }
 
 #[tokio::test]
@@ -24,7 +26,10 @@ async fn each_error_names_its_cause_and_is_retryable_only_if_a_retry_can_help() 
     assert_call_fails(right.replace("secret", "secret2"), "password", false).await;
     let wrong_database = right.replace("/shop", "/other");
     assert_call_fails(wrong_database, "the database is missing", false).await;
-    assert_call_fails(right.clone(), "table of the locks does not exist", false).await;
+    let error = assert_call_fails(right.clone(), "table of the locks does not exist", false).await;
+    // Jobs and candidates wait for a migration only if they know this cause.
+    assert!(matches!(error, LockError::Backend { source, .. }
+        if source.known_cause() == Some(BackendErrorCause::MissingTable)));
 
     server.sql(&format!("USE shop; {}", MysqlBackend::TABLE));
     // InnoDB returns this code if its disk is full.

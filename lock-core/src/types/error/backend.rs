@@ -71,7 +71,7 @@ pub enum BackendErrorCause {
     Tls,
     /// The directory of the locks cannot be used.
     Directory,
-    /// The table of the locks does not exist.
+    /// The table or collection of the locks does not exist.
     MissingTable,
     /// The key holds a value that looks like data, and that an unconditional forced release
     /// would delete.
