@@ -228,12 +228,18 @@ async fn a_shutdown_after_the_work_is_no_loss() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_loss_outranks_a_failed_release_in_a_set() {
-    let store = Scripted::honest();
-    let locks = Locks::new(store.clone());
-    let guard = locks.all(["a", "k"]).acquire().await.unwrap();
-    let down = Effect::FailBefore(BackendError::transient("down"));
-    store.on(Op::Release).of("a").next(down);
-    store.evict("k");
-    assert!(is_lost(&guard.release().await));
+async fn a_loss_outranks_an_error_of_the_store_in_a_set() {
+    for op in [Op::Release, Op::Renew] {
+        let store = Scripted::honest();
+        let locks = Locks::new(store.clone());
+        let guard = locks.all(["a", "k"]).acquire().await.unwrap();
+        let denied = Effect::FailBefore(BackendError::permanent("denied"));
+        store.on(op).of("a").always(denied);
+        store.evict("k");
+        let result = match op {
+            Op::Release => guard.release().await,
+            _ => guard.keep_for(100 * TTL).await,
+        };
+        assert!(is_lost(&result), "{op:?}: {result:?}");
+    }
 }

@@ -165,12 +165,10 @@ impl LockSetGuard {
         let released = self.guards.into_iter().map(LockGuard::release);
         let released = join_in_batches(released.collect());
         async move {
-            let errors = released.await.into_iter().filter_map(Result::err);
-            match errors.min_by_key(|error| !error.is_lost()) {
-                None => Ok(()),
-                Some(error) if error.is_lost() => Err(error),
+            match worst(released.await) {
                 // The lost lock may be in a batch that was not awaited.
-                Some(error) => held.and(Err(error)),
+                Err(error) if !error.is_lost() => held.and(Err(error)),
+                result => result,
             }
         }
     }
@@ -203,7 +201,7 @@ impl LockSetGuard {
         period: Duration,
     ) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let kept = self.check().map(|()| self.keep_each(period));
-        async move { kept?.await.into_iter().collect() }
+        async move { worst(kept?.await) }
     }
 
     /// Creates all calls up front, so that they continue if the future is dropped.
@@ -238,6 +236,14 @@ impl LockSetGuard {
         let released = self.guards.into_iter().map(LockGuard::release_by_policy);
         join_in_batches(released.collect()).await
     }
+}
+
+/// Returns a loss if there is one, and otherwise the first error.
+fn worst(results: Vec<Result<(), LockError>>) -> Result<(), LockError> {
+    let errors = results.into_iter().filter_map(Result::err);
+    errors
+        .min_by_key(|error| !error.is_lost())
+        .map_or(Ok(()), Err)
 }
 
 impl Held for LockSetGuard {
