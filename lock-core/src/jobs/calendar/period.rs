@@ -56,7 +56,7 @@ impl Period {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] if the time zone is unknown.
+    /// [`LockError::Invalid`] if the time zone is unknown, or is an offset such as `UTC+8`.
     pub fn now_in(per: Per, zone: &str) -> Result<Self, LockError> {
         Self::at(per, wall_clock(), zone)
     }
@@ -71,7 +71,8 @@ impl Period {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] if the time zone is unknown, or the time is after the year 9998.
+    /// [`LockError::Invalid`] as for [`now_in`](Self::now_in), or if the time is after the year
+    /// 9998.
     pub fn at(per: Per, now: SystemTime, zone: &str) -> Result<Self, LockError> {
         Self::new(per, now, zone::named(zone)?)
     }

@@ -100,7 +100,7 @@ impl OncePer {
 
     /// Computes the periods of [`once_per`](crate::DistributedLock::once_per) in a time zone such
     /// as `Europe/Berlin` or `UTC`, instead of the system's time zone. All machines must use the
-    /// same zone.
+    /// same zone. An offset such as `UTC+8` is rejected, because its sign is ambiguous.
     pub fn with_time_zone(mut self, zone: impl Into<String>) -> Self {
         self.time_zone = Some(zone.into());
         self
