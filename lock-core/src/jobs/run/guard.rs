@@ -187,8 +187,8 @@ impl PeriodGuard {
     }
 
     /// Releases the lock, and leaves the period to the next caller. It first records the failure
-    /// for [`job_runs`](crate::DistributedLock::job_runs), if the store accepts the write. It does so even
-    /// if the lock was lost.
+    /// for [`job_runs`](crate::DistributedLock::job_runs), if the store accepts the write. It does
+    /// so even if the lock was lost.
     ///
     /// # Cancel safety
     ///
@@ -213,8 +213,8 @@ impl PeriodGuard {
     }
 
     /// Like [`failed`](Self::failed), with a cause for the job's
-    /// [history](crate::DistributedLock::job_history). If the lock is lost, the loss is recorded as the
-    /// cause instead. If the run is [cancelled](JobFailure::Cancelled), its
+    /// [history](crate::DistributedLock::job_history). If the lock is lost, the loss is recorded
+    /// as the cause instead. If the run is [cancelled](JobFailure::Cancelled), its
     /// [start](crate::OncePer::with_max_starts) is not counted.
     ///
     /// # Cancel safety
