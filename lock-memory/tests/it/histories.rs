@@ -111,12 +111,15 @@ async fn holds_that_expire_do_not_overlap() {
                 let guard = lock.acquire().await.unwrap();
                 let hold = attempt.granted(&guard);
                 sleep(Duration::from_millis(rng.u64(..20_000))).await;
+                let was_held = guard.is_held();
                 match guard.check() {
                     Ok(()) => hold.released(),
                     Err(LockError::Lost { .. }) => hold.lost(),
                     Err(error) => unreachable!("{error}"),
                 }
-                guard.release().await.unwrap();
+                if let Err(error) = guard.release().await {
+                    assert!(!was_held && error.is_lost(), "{error}");
+                }
             }
         });
     }

@@ -70,7 +70,7 @@ pub(super) struct Table(Arc<Mutex<BTreeMap<String, Value>>>);
 
 impl Table {
     pub(super) fn locks(&self) -> Locks {
-        Locks::new(RecordBackend::new(self.clone()).without_stamps())
+        Locks::new(RecordBackend::new(self.clone()))
     }
 
     pub(super) fn put(&self, record: Value) {
