@@ -205,7 +205,9 @@ async fn another_candidate_leads_after_the_work_has_returned_or_was_dropped() {
         }
         sleep(10 * SECOND).await;
         assert!(first.is_leader(), "the work may have a next step");
-        timeout(SECOND, first.next_term()).await.unwrap_err();
+        // The call takes effect even if it is dropped.
+        timeout(SECOND / 10, first.next_term()).await.unwrap_err();
+        sleep(SECOND).await;
         assert!(!term.is_held() && second.is_leader());
     }
 }
@@ -217,6 +219,7 @@ async fn next_term_leaves_a_term_alone_whose_work_runs_or_that_the_handle_has_no
     let term = candidate.next_term().await.unwrap();
     term.run(async {}).await.unwrap();
     assert_eq!(other.next_term().await.unwrap().token(), term.token());
+    sleep(10 * SECOND).await;
     let same = candidate.term().unwrap();
     tokio::select! {
         biased;
@@ -226,7 +229,24 @@ async fn next_term_leaves_a_term_alone_whose_work_runs_or_that_the_handle_has_no
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_sole_candidate_whose_work_always_fails_retries_once_a_second() {
+async fn a_term_goes_on_if_a_spawned_task_continues_its_work() {
+    let mut candidate = candidate(&crate::store());
+    let term = candidate.next_term().await.unwrap();
+    term.run(async {}).await.unwrap();
+    let work = async move { term.run(sleep(100 * SECOND)).await };
+    let work = tokio::runtime::Handle::current().spawn(work);
+    timeout(50 * SECOND, candidate.next_term())
+        .await
+        .unwrap_err();
+    work.await.unwrap().unwrap();
+    timeout(5 * SECOND, candidate.next_term())
+        .await
+        .unwrap()
+        .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_sole_candidate_whose_work_always_fails_retries_every_two_seconds() {
     let mut candidate = candidate(&crate::store());
     let mut terms = 0;
     let work = async {
@@ -235,7 +255,7 @@ async fn a_sole_candidate_whose_work_always_fails_retries_once_a_second() {
         }
     };
     timeout(100 * SECOND, work).await.unwrap_err();
-    assert!((90..=100).contains(&terms), "{terms}");
+    assert!((45..=50).contains(&terms), "{terms}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -82,6 +82,18 @@ async fn a_lost_term_is_printed_without_its_key() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_whose_work_has_ended_prints_why_it_resigns() {
+    if let Some(child) = child() {
+        return assert_begin_with(&lines_of(child), &["warning: a leader resigns, because"]);
+    }
+    let mut candidate = Locks::new(MemoryBackend::new()).election("k").spawn();
+    for _ in 0..3 {
+        let term = candidate.next_term().await.unwrap();
+        term.run(async {}).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_term_that_ends_on_purpose_prints_nothing() {
     if let Some(child) = child() {
         return assert_eq!(lines_of(child), [""; 0]);

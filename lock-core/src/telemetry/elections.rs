@@ -58,6 +58,12 @@ impl<'a> ElectionLog<'a> {
         self.report(Severity::Error, "a candidate gives up", Some(error));
     }
 
+    /// The application waits for the next term, and does not work in the current one.
+    pub(crate) fn work_ended(self) {
+        let message = "a leader resigns, because next_term was called after its work had ended";
+        self.report(Severity::MissedWork, message, None);
+    }
+
     /// A candidate in the background does not compete, because no task is left to do its work.
     pub(crate) fn work_panicked(self) {
         let message =

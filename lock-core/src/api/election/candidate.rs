@@ -4,7 +4,7 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 
-use futures_util::future::join;
+use futures_util::future::{Either, join, select};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -84,6 +84,9 @@ pub(super) struct State {
     pending_guard: Option<LockGuard>,
     /// How many terms have begun. A token can repeat, if a store without a clock loses its data.
     terms: u64,
+    /// How many calls of [`Term::run`] the latest term had when `next_term` last found none of them
+    /// running. Zero until then.
+    idle_after: u64,
     listing: Listing,
     /// How the candidacy has ended. There is no guard from then on.
     end: Option<Result<(), LockError>>,
@@ -157,10 +160,14 @@ impl Candidate {
     /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
     /// `None` when the candidacy has ended: [`stop`](Self::stop) then says why.
     ///
-    /// If this handle has returned the current term, and its work has ended, the call first
-    /// [resigns](Self::resign), so that another candidate does the work. The work has ended if a
-    /// call of [`Term::run`] has returned or was dropped, and no other one is running. To wait for
-    /// the end of a term between such calls, use [`Term::lost`].
+    /// If this handle has returned the current term, and its work has ended, the candidate
+    /// [resigns](Self::resign) and logs a warning, so that another candidate does the work. The
+    /// work has ended if a call of [`Term::run`] has returned or was dropped, none is running, and
+    /// none begins within a second, or the interval of
+    /// [`with_recheck`](crate::LockOptions::with_recheck).
+    ///
+    /// Only the call of this method looks at the work. So if a spawned task does the work, await
+    /// that task first. To wait for the end of a term between two steps, use [`Term::lost`].
     ///
     /// After a panic in `Term::run`, the candidate takes part again only when this method is called
     /// again. Until then it is not [listed](Election::listed), and it logs an error.
@@ -183,27 +190,16 @@ impl Candidate {
     /// # Ok(()) }
     /// ```
     pub async fn next_term(&mut self) -> Option<Term> {
-        self.resign_if_idle();
-        self.state
-            .send_if_modified(|state| !std::mem::replace(&mut state.has_work_loop, true));
+        self.state.send_modify(|state| {
+            state.has_work_loop = true;
+            if let Some((term, _)) = state.latest.as_ref().filter(|_| state.terms == self.seen) {
+                state.idle_after = term.finished_runs().unwrap_or(state.idle_after);
+            }
+        });
         let _waiting = Arc::clone(&self.state.borrow().work_waiters);
         let (number, term) = wait_for_term(&self.state, self.seen).await?;
         self.seen = number;
         Some(term)
-    }
-
-    /// Ends the term that this handle has returned last, if its work has ended.
-    fn resign_if_idle(&self) {
-        if !self.term().is_some_and(|term| term.has_work_ended()) {
-            return;
-        }
-        let mut ended = None;
-        self.state.send_if_modified(|state| {
-            ended = state.latest.take_if(|_| state.terms == self.seen);
-            ended.is_some()
-        });
-        // The drop of the guard wakes other tasks, so it must follow the change of the state.
-        drop(ended);
     }
 
     /// Ends the current term, if there is one, and waits for the release of its lock. The next
@@ -304,6 +300,12 @@ impl Campaign {
                 return;
             }
             let log = election.log().begin_term(term.token().into());
+            if let Either::Right(_) =
+                select(pin!(term.lost()), pin!(self.idle(&election, &term))).await
+            {
+                election.log().work_ended();
+                drop(take_guard(&self.0, None));
+            }
             let reason = term.lost().await;
             log.end(reason);
             // `resign` takes the guard first, and a panic in `Term::run` leaves it.
@@ -344,8 +346,25 @@ impl Campaign {
                 .take()
                 .map(|guard| (term.clone(), guard));
             state.terms = state.terms.saturating_add(1);
+            state.idle_after = 0;
             state.latest.is_some()
         })
+    }
+
+    /// Resolves if `next_term` has found the work of `term` ended, and no other work begins. It
+    /// waits for that, because the caller may have spawned a task that has not started yet.
+    async fn idle(&self, election: &Election, term: &Term) {
+        let mut changes = self.0.subscribe();
+        let mut checked = 0;
+        loop {
+            // This cannot fail, because `self` is a sender.
+            let _ = changes.wait_for(|state| state.idle_after > checked).await;
+            checked = self.0.borrow().idle_after;
+            election.pause().await;
+            if term.finished_runs() == Some(checked) {
+                return;
+            }
+        }
     }
 
     /// Whether a call of [`Candidate::next_term`] is waiting.

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicUsize};
 
 use futures_util::FutureExt as _;
 
@@ -38,27 +38,26 @@ pub struct Term {
     work: Arc<Work>,
 }
 
-/// The calls of [`Term::run`] on all clones of a term.
+/// Counts the calls of [`Term::run`] on all clones of a term.
 #[derive(Debug, Default)]
 struct Work {
-    has_begun: AtomicBool,
-    running: AtomicUsize,
+    begun: AtomicU64,
+    ended: AtomicU64,
 }
 
-/// Counts a call of [`Term::run`] as running until it returns or its future is dropped.
+/// A call of [`Term::run`] that has neither returned nor been dropped.
 struct Running<'a>(&'a Work);
 
 impl<'a> Running<'a> {
     fn begin(work: &'a Work) -> Self {
-        work.running.fetch_add(1, SeqCst);
-        work.has_begun.store(true, SeqCst);
+        work.begun.fetch_add(1, SeqCst);
         Self(work)
     }
 }
 
 impl Drop for Running<'_> {
     fn drop(&mut self) {
-        self.0.running.fetch_sub(1, SeqCst);
+        self.0.ended.fetch_add(1, SeqCst);
     }
 }
 
@@ -71,9 +70,10 @@ impl Term {
         })
     }
 
-    /// Whether a call of [`run`](Self::run) has ended, and none is running.
-    pub(super) fn has_work_ended(&self) -> bool {
-        self.work.has_begun.load(SeqCst) && self.work.running.load(SeqCst) == 0
+    /// The number of calls of [`run`](Self::run) so far, or `None` while one of them is running.
+    pub(super) fn finished_runs(&self) -> Option<u64> {
+        let ended = self.work.ended.load(SeqCst);
+        (ended == self.work.begun.load(SeqCst)).then_some(ended)
     }
 
     /// The number of the term, which is greater than that of every earlier one. Send it with each
@@ -125,8 +125,8 @@ impl Term {
     }
 
     /// Runs `future` while the term is active: see [`LockGuard::run`]. If `future` panics, the term
-    /// ends, so that another candidate does the work. If it returns, the term lasts until the next
-    /// call of [`Candidate::next_term`](crate::Candidate::next_term).
+    /// ends, so that another candidate does the work. If it returns, the term goes on, unless you
+    /// then call [`Candidate::next_term`](crate::Candidate::next_term).
     ///
     /// # Errors
     ///
