@@ -148,7 +148,11 @@ Background processes:
   The wait ends at the limit of --hold-at-most, or without that option after 20 ttls, which is 10
   minutes by default. fencelock then terminates the processes, names them, and exits with 79. With
   --once-per or --every, that run uses up the period, because a repeated run would be cut off too.
-  `fencelock jobs` shows a failure. After a signal or a lost lock, the job can run again.
+  `fencelock jobs` shows a failure.
+
+  SIGTERM, SIGINT, SIGQUIT and a lost lock also end the wait, and the job can then run again. With
+  --signal-command-only, the processes first get --grace, counted from the command's exit. The wait
+  ignores SIGUSR1 and SIGUSR2, and SIGHUP unless the terminal is gone.
 
   If the command fails, its background processes get --grace to finish, and are then terminated.
 

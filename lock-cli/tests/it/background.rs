@@ -89,11 +89,26 @@ fn a_forgotten_helper_uses_up_the_interval() {
 }
 
 #[test]
-fn a_signal_during_the_wait_leaves_the_period_open() {
+fn a_reload_signal_does_not_reach_the_background_step() {
     crate::common::let_children_get_sighup();
+    let stage = Stage::new();
+    let script = "{ until [ -e go ]; do sleep 0.02; done; echo whole > out; } &";
+    let tool = start_waiting(&stage, &daily(), script);
+    for signal in [Signal::HUP, Signal::USR1, Signal::USR2] {
+        tool.signal(signal);
+    }
+    // A slow machine can only hide a fault here.
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    fs::write(stage.path("go"), "").unwrap();
+    assert_eq!(tool.code(), 0);
+    assert_eq!(stage.read("out").trim(), "whole");
+    assert_eq!(code(stage.run(&daily(), "true")), 75);
+}
+
+#[test]
+fn a_signal_during_the_wait_leaves_the_period_open() {
     for (options, signal) in [
         (daily(), Signal::TERM),
-        (daily(), Signal::HUP),
         (format!("{} --signal-command-only", daily()), Signal::TERM),
         ("--every 1h".to_owned(), Signal::TERM),
     ] {

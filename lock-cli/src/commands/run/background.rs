@@ -7,6 +7,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use fencelock::Moment;
+use rustix::process::Signal;
 
 use crate::duration::for_people;
 use crate::log;
@@ -88,6 +89,17 @@ impl<'a> BackgroundWait<'a> {
             ));
         }
         Progress::Waiting
+    }
+
+    /// Discards a signal that asks for a reload, and returns whether it did. The command that would
+    /// handle it has exited, and it would kill the other processes without our knowledge.
+    pub(super) fn discards(&self, signal: Signal, signals: &mut Signals) -> bool {
+        let is_reload = matches!(signal, Signal::HUP | Signal::USR1 | Signal::USR2);
+        let discards = is_reload && self.decides_success && !signals.must_end;
+        if discards {
+            signals.was_interrupted = self.was_interrupted;
+        }
+        discards
     }
 
     /// The time until the next poll. A poll scans all processes of the machine, so a long wait

@@ -310,7 +310,11 @@ async fn hold(
         }
         select! {
             biased;
-            signal = signals.next() => running.receive(signal),
+            signal = signals.next() => {
+                if !wait.as_ref().is_some_and(|wait| wait.discards(signal, signals)) {
+                    running.receive(signal);
+                }
+            }
             reason = guard.lost() => break Outcome::Lost(reason.to_string()),
             () = sleep(left.min(interval).min(running.until_search())) => {}
         }
