@@ -78,7 +78,7 @@ fn a_lone_task_sees_its_loss() {
 }
 
 #[test]
-#[should_panic(expected = "Some(Expired)")]
+#[should_panic(expected = "Some(Absent)")]
 fn a_loss_that_a_batch_hides_is_found() {
     __run_test::<Store>("it::in_a_busy_client::release::a_release_reports_that_the_entry_was_lost");
 }
