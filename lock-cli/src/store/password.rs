@@ -111,25 +111,31 @@ fn user_in(word: &str) -> Option<String> {
 /// of a user that they reject.
 pub(crate) fn hide_user(text: &str) -> String {
     let user = lock(&USER).clone();
-    // An argument is no secret, and a key often has the same name as the user.
-    let is_argument = std::env::args_os().any(|argument| argument == *user);
-    match user.is_empty() || is_argument {
+    // These are no secrets, and a key or the table often has the same name as the user.
+    let is_public = user == "fencelock" || std::env::args_os().any(|argument| argument == *user);
+    match user.is_empty() || is_public {
         true => text.to_owned(),
         false => hide(&user, text),
     }
 }
 
-/// Replaces `user` after a quote or a colon. Elsewhere, the same letters are an ordinary word.
+/// Replaces `user` between quotes, or as the word after a colon. Elsewhere, the same letters are an
+/// ordinary word, or part of a key.
 fn hide(user: &str, mut text: &str) -> String {
+    const QUOTES: [char; 4] = ['"', '\'', '«', '»'];
     let mut hidden = String::new();
     while let Some(character) = text.chars().next() {
         let pairs = text.chars().zip(user.chars());
         let common = pairs.take_while(|(left, right)| left == right);
         let length = common.map(|(character, _)| character.len_utf8()).sum();
         let (_, rest) = text.split_at(length);
-        let is_whole = length == user.len() && !rest.starts_with(char::is_alphanumeric);
-        let is_quoted = hidden.trim_end().ends_with(['"', '\'', '«', '»', ':']);
-        if is_quoted && (is_whole || length >= MIN_TRUNCATED_LENGTH) {
+        let is_quoted = hidden.trim_end().ends_with(QUOTES);
+        let follows_colon = hidden.ends_with(": ");
+        let is_whole = length == user.len()
+            && ((is_quoted && rest.trim_start_matches([' ', '\\']).starts_with(QUOTES))
+                || (follows_colon && !rest.starts_with(char::is_alphanumeric)));
+        let is_truncated = (is_quoted || follows_colon) && length >= MIN_TRUNCATED_LENGTH;
+        if is_whole || is_truncated {
             hidden.push_str("<the first line of the password file>");
             text = rest;
         } else {
@@ -226,6 +232,12 @@ mod tests {
             hidden,
             "no such user: <>; role \"<>\" cannot lock \"locks\""
         );
+    }
+
+    #[test]
+    fn a_key_that_contains_the_user_is_left_alone() {
+        let text = "lock \"app:new\" is busy, and so are \"app-2\" and \"shop:app\"";
+        assert_eq!(hide("app", text), text);
     }
 
     #[test]
