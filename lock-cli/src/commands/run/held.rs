@@ -398,13 +398,17 @@ impl Held {
         };
         if let Err(error) = used_up {
             let result = if has_succeeded { "succeeded" } else { "failed" };
+            if error.is_lost() {
+                // The caller prints the loss.
+                print_error(&format_args!(
+                    "the command has {result}, but may run again too early"
+                ));
+                return Err(error);
+            }
             print_error(&format_args!(
                 "the command has {result}, but may run again too early, because recording this run \
                  failed: {error}"
             ));
-            if error.is_lost() {
-                return Err(error);
-            }
         }
         Ok(())
     }
