@@ -25,8 +25,8 @@ async fn log_of_failure(key: &str, names_key: bool, error: BackendError) -> Stri
         let job = locks.lock(key).once_per(Per::Hour);
         job.spawn(async |_| anyhow::Ok(()));
         let _candidate = locks.election(key).spawn();
-        // Both wait two minutes for a missing table.
-        sleep(std::time::Duration::from_secs(180)).await;
+        // Both wait two minutes for a missing table, and the job first waits behind the candidate.
+        sleep(std::time::Duration::from_secs(300)).await;
     })
     .await;
     // The subscriber escapes the quotes in a field.
