@@ -32,7 +32,7 @@ fn serve(lease: Value) -> (Lease, KubernetesBackend) {
         Ok::<_, Infallible>(answer(&mut lease.lock().unwrap(), &request))
     };
     let backend = KubernetesBackend::new("shop", Arc::clone(&lease), send).unwrap();
-    (lease, backend.without_wakeups().without_stamps())
+    (lease, backend.without_wakeups())
 }
 
 fn released_lease(name: &str, record: &Value) -> Value {
