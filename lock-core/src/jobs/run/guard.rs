@@ -268,7 +268,8 @@ impl PeriodGuard {
         {
             start.give_back().await;
         }
-        let (lock, period) = (&self.run.lock, &self.run.period);
+        let lock = &self.run.lock;
+        let period = &self.run.period;
         if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false, Duration::ZERO).await
             && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)
         {
