@@ -6,11 +6,10 @@ use std::sync::Arc;
 use lock_core::backend::kit::{Boxed, CredentialsSource, boxed, within};
 use lock_core::backend::{BackendError, SharedRuntime};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
-use tokio_postgres::{Client, Config, Socket};
+use tokio_postgres::{Config, Socket};
 
-use crate::client::{Borrowed, Connector};
+use crate::client::Connector;
 use crate::connections::{Connections, Server};
-use crate::database::Transport;
 use crate::driver::Driver;
 use crate::listener::Listener;
 use crate::locks::Store;
@@ -87,8 +86,8 @@ use crate::{table, url};
 /// application's advisory locks.
 ///
 /// A backend parks attempts (lets them wait in the server until the holder releases the lock) for
-/// only one lock at a time. It parks no attempts if it connects through a pooler, if it uses sqlx
-/// or your own client, or if its user may not call PostgreSQL's advisory lock functions.
+/// only one lock at a time. It parks no attempts if it connects through a pooler, if it uses
+/// sqlx, or if its user may not call PostgreSQL's advisory lock functions.
 ///
 /// Clients that only observe a lock, such as `fencelock watch`, are not notified of every release
 /// of a contended lock. They get at most four notifications per second in these cases:
@@ -248,99 +247,16 @@ impl PostgresBackend {
     }
 
     pub(crate) fn own(driver: impl Driver, table: TableName) -> Result<Self, BackendError> {
-        let (server, runtime) = (Server::new(driver), runtime()?);
+        let server = Server::new(driver);
+        let runtime = runtime()?;
         let connections = Connections::new(server.clone(), runtime.clone());
         Ok(Self {
+            store: Store::new(connections, table),
             listener: Some(Listener::new(server, runtime, None)),
-            ..Self::new(Transport::Own(connections), table)
-        })
-    }
-
-    fn new(transport: Transport, table: TableName) -> Self {
-        Self {
-            store: Store::new(transport, table),
-            listener: None,
             wakes: true,
             survives_restart: true,
             credentials: None,
-        }
-    }
-
-    /// Creates a backend that uses the application's client. The application must replace it when
-    /// its connection closes. Prefer [`connect`](Self::connect): the backend's own connections are
-    /// safer and faster.
-    ///
-    /// The client must be from tokio-postgres 0.7, which this crate re-exports. While the
-    /// application has a transaction open on the client, lock requests change nothing and fail with
-    /// a transient error.
-    ///
-    /// Waiters poll unless you call [`with_listener`](Self::with_listener). Locks are not renewed
-    /// while the application blocks the connection's runtime. Listing many locks delays all other
-    /// requests of this client until the list is read or dropped.
-    ///
-    /// The backend never closes the connection, and changes no setting of its session. It leaves
-    /// prepared statements there, whose names begin with `fencelock_`.
-    ///
-    /// **Warning:** the backend pipelines requests on this client. Supavisor in transaction mode,
-    /// which is Supabase's port 6543, drops their responses or sends them to other clients. There,
-    /// use a URL, sqlx or the pooler's session mode.
-    ///
-    /// **Warning:** after a failover, the client stays on the old primary for as long as its
-    /// connection is open. Requests fail if that server is read-only. If it still accepts writes,
-    /// it grants locks that the new primary grants too.
-    ///
-    /// ```
-    /// # use std::sync::Arc;
-    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
-    /// # use lock_postgres::tokio_postgres::{self, NoTls};
-    /// # #[fixtures::example(postgres)]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # PostgresBackend::connect("postgres://app@localhost/shop").await?.migrate().await?;
-    /// let url = "postgres://app@localhost/shop";
-    /// let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
-    /// tokio::spawn(connection);
-    /// let locks = Locks::new(PostgresBackend::from_client(Arc::new(client)));
-    /// # fixtures::examples::take_a_lock(locks).await }
-    /// ```
-    #[must_use]
-    pub fn from_client(client: Arc<Client>) -> Self {
-        let transport = Transport::Borrowed(Borrowed::Client(client));
-        Self::new(transport, TableName::default())
-    }
-
-    /// Creates a backend that uses the application's pool. The notes on
-    /// [`from_client`](Self::from_client) apply here too.
-    ///
-    /// The pool must be from deadpool-postgres 0.14 or 0.15. Cargo may select a different one of
-    /// these versions for this crate than for the application. In that case, use the re-exported
-    /// crate, or run `cargo update deadpool-postgres@0.15 --precise 0.14.1`.
-    ///
-    /// **Warning:** renewals wait for a connection from the pool. If the application holds all
-    /// connections for a ttl, its locks are lost.
-    ///
-    /// **Warning:** after a failover, the pool's open connections stay on the old primary until the
-    /// application or that server closes them. Requests over them fail if the server is read-only.
-    /// If it still accepts writes, it grants locks that the new primary grants too.
-    ///
-    /// ```
-    /// # use lock_postgres::{PostgresBackend, lock_core::Locks};
-    /// # use lock_postgres::{deadpool_postgres::{Manager, Pool}, tokio_postgres::NoTls};
-    /// # #[fixtures::example(postgres)]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # PostgresBackend::connect("postgres://app@localhost/shop").await?.migrate().await?;
-    /// # let manager = Manager::new("postgres://app@localhost/shop".parse()?, NoTls);
-    /// # let pool = Pool::builder(manager).build()?;
-    /// // The listener wakes waiters, which would poll otherwise.
-    /// let backend = PostgresBackend::from_pool(pool.clone())
-    ///     .with_listener("postgres://app@localhost/shop")?;
-    /// let locks = Locks::new(backend);
-    /// # fixtures::examples::take_a_lock(locks).await }
-    /// ```
-    #[cfg(feature = "deadpool")]
-    #[must_use]
-    pub fn from_pool(pool: deadpool_postgres::Pool) -> Self {
-        let transport = Transport::Borrowed(Borrowed::Pool(pool));
-        Self::new(transport, TableName::default())
+        })
     }
 
     /// Uses the table in this schema, regardless of the `search_path`. `?schema=` in a URL does the
@@ -354,14 +270,13 @@ impl PostgresBackend {
     ///
     /// If the name is empty or too long.
     pub fn with_schema(mut self, schema: impl AsRef<str>) -> Result<Self, BackendError> {
-        let transport = self.store.database.transport.clone();
-        self.store = Store::new(transport, TableName::in_schema(schema.as_ref())?);
+        let connections = Arc::clone(&self.store.database.connections);
+        self.store = Store::new(connections, TableName::in_schema(schema.as_ref())?);
         Ok(self)
     }
 
     /// Receives wake-ups over a separate connection to `url`, which must point directly to the
-    /// server. Use this if you created the backend from your application's client or pool. Use it
-    /// also if the backend connects through a pooler, because a pooler does not forward
+    /// server. Use this if the backend connects through a pooler, because a pooler does not forward
     /// notifications. The separate connection also uses the callback that was set with
     /// `with_credentials`.
     ///

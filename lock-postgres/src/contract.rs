@@ -14,7 +14,6 @@ use lock_core::backend::{
 };
 
 use crate::backend::PostgresBackend;
-use crate::database::Transport;
 use crate::listener::Listener;
 use crate::locks::{Queueing, Store, read_place};
 
@@ -78,7 +77,7 @@ impl LockBackend for PostgresBackend {
             .with_hand_over(true)
             .with_any_ttl(true)
             .with_survives_restart(self.survives_restart)
-            .with_any_runtime(matches!(self.store.database.transport, Transport::Own(_)))
+            .with_any_runtime(true)
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
@@ -90,10 +89,7 @@ impl LockBackend for PostgresBackend {
 
     /// Without the database: two databases of one server fail together.
     fn address(&self) -> Option<String> {
-        match &self.store.database.transport {
-            Transport::Own(connections) => Some(connections.server.to_string()),
-            Transport::Borrowed(_) => None,
-        }
+        Some(self.store.database.connections.server.to_string())
     }
 
     async fn role(&self, _: &LockKey) -> Result<Role, BackendError> {

@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::lock;
 
-use crate::client::Borrowed;
 use crate::connections::{Connections, PooledSession, Route};
 use crate::driver::Row;
 use crate::error::{Failure, code};
@@ -18,15 +17,9 @@ use crate::statement::{Argument, Layout, Statement, TableName, Text};
 /// machine.
 pub(crate) const WAITS: u32 = 30;
 
-#[derive(Clone)]
-pub(crate) enum Transport {
-    Own(Arc<Connections>),
-    Borrowed(Borrowed),
-}
-
 /// The lock table, and the connections to it.
 pub(crate) struct Database {
-    pub(crate) transport: Transport,
+    pub(crate) connections: Arc<Connections>,
     pub(crate) table: TableName,
     state: Mutex<State>,
 }
@@ -39,9 +32,9 @@ struct State {
 }
 
 impl Database {
-    pub(crate) fn new(transport: Transport, table: TableName) -> Self {
+    pub(crate) fn new(connections: Arc<Connections>, table: TableName) -> Self {
         Self {
-            transport,
+            connections,
             table,
             state: Mutex::default(),
         }
@@ -80,10 +73,7 @@ impl Database {
     ) -> Result<Vec<Row>, Failure> {
         let layout = self.known_layout().unwrap_or(Layout::Unmigrated);
         let request = Request::new(self.text(statement, layout), arguments);
-        let rows = match &self.transport {
-            Transport::Own(connections) => run_on_own(connections, route, Arc::new(request)).await,
-            Transport::Borrowed(borrowed) => borrowed.run(&request).await,
-        };
+        let rows = self.send(route, Arc::new(request)).await;
         rows.map_err(|failure| {
             if failure.has_code(code::UNDEFINED_TABLE) {
                 self.state().layout = None;
@@ -116,34 +106,25 @@ impl Database {
 
     /// Runs statements that change the table, in one transaction.
     pub(crate) async fn execute(&self, text: String) -> Result<(), Failure> {
-        match &self.transport {
-            Transport::Own(connections) => {
-                let request =
-                    |session: PooledSession| async move { session.connection.execute(&text).await };
-                connections.run(Route::Own, request).await
-            }
-            Transport::Borrowed(borrowed) => borrowed.execute(&text).await,
-        }
+        let request =
+            |session: PooledSession| async move { session.connection.execute(&text).await };
+        self.connections.run(Route::Own, request).await
     }
-}
 
-/// Chooses another connection if the first one gets out of step before the request's turn.
-async fn run_on_own(
-    connections: &Arc<Connections>,
-    route: Route,
-    request: Arc<Request>,
-) -> Result<Vec<Row>, Failure> {
-    loop {
-        let request = Arc::clone(&request);
-        let send = |session: PooledSession| async move {
-            match route {
-                Route::Renewal(_) => session.renew(&request).await,
-                _ => session.run(&request).await,
+    /// Chooses another connection if the first one is replaced before the request is sent.
+    async fn send(&self, route: Route, request: Arc<Request>) -> Result<Vec<Row>, Failure> {
+        loop {
+            let request = Arc::clone(&request);
+            let send = |session: PooledSession| async move {
+                match route {
+                    Route::Renewal(_) => session.renew(&request).await,
+                    _ => session.run(&request).await,
+                }
+            };
+            match self.connections.run(route, send).await {
+                Err(Failure::NotSent) => {}
+                rows => return rows,
             }
-        };
-        match connections.run(route, send).await {
-            Err(Failure::NotSent) => {}
-            rows => return rows,
         }
     }
 }

@@ -4,22 +4,19 @@ use lock_core::backend::BackendError;
 use lock_core::backend::force::{Finding, Verdict};
 
 use crate::connections::Route;
-use crate::database::{Database, Transport};
+use crate::database::Database;
 use crate::error::unexpected_answer;
 use crate::statement::{self, Layout};
 
 impl Database {
     pub(crate) async fn diagnose(&self) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        if let Transport::Own(connections) = &self.transport {
-            if let Err(error) = connections.ready().await {
-                return vec![not_connected(&error)];
-            }
-            let server = &connections.server;
-            findings.push(Finding::passed("connection", format!("{server} responds")));
-            findings.extend(server.diagnose_hosts().await);
-            findings.push(server.diagnose_tls());
+        if let Err(error) = self.connections.ready().await {
+            return vec![not_connected(&error)];
         }
+        let server = &self.connections.server;
+        let mut findings = vec![Finding::passed("connection", format!("{server} responds"))];
+        findings.extend(server.diagnose_hosts().await);
+        findings.push(server.diagnose_tls());
         match self.examine().await {
             Ok(layout) => findings.extend([
                 Finding::passed("table", "the table fencelock exists"),

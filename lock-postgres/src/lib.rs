@@ -17,7 +17,7 @@
 //!
 //! | Feature | Effect |
 //! |---|---|
-//! | `deadpool` | `PostgresBackend::from_pool` |
+//! | `deadpool` | `begin_checked` on a client of deadpool-postgres |
 //! | `sqlx-0_8`, `sqlx-0_9` | `PostgresBackend::from_sqlx`, and `begin_checked` on a pool of sqlx |
 //! | `tls` | TLS for URLs, with rustls and the crypto provider that the program installs |
 //! | `tls-ring` | the same with the crypto provider ring, unless the program has another |

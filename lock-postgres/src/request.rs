@@ -46,8 +46,8 @@ impl Request {
             let error = BackendError::unknown("the response belongs to another request");
             return Err(Failure::OutOfStep(error.with_advice(
                 "a pooler in transaction mode, such as Supavisor, can mix up the responses if any \
-                 of its clients pipelines requests, as `from_client` and `from_pool` do: pass a \
-                 URL instead, or use the pooler's session mode",
+                 of its clients pipelines requests, as a shared client of tokio-postgres does: give \
+                 the locks a database user of their own, or use the pooler's session mode",
             )));
         }
         if proof == Proof::Added {

@@ -16,7 +16,7 @@ use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio::time::{sleep, timeout};
 
 use crate::connections::Route;
-use crate::database::{Database, Transport};
+use crate::database::Database;
 use crate::driver::{LOGIN_TIMEOUT, Row};
 use crate::error::{Failure, code, missing_table};
 use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
@@ -63,23 +63,19 @@ impl<'a> Found<'a> {
 impl Database {
     /// Opens a connection, and finds the table, which saves the first request a round trip.
     pub(crate) async fn connect(self: &Arc<Self>) -> Result<(), BackendError> {
-        if let Transport::Own(connections) = &self.transport {
-            connections.ready().await?;
-            let database = Arc::clone(self);
-            // The caller's runtime may have no timers.
-            let examine = async move { timeout(LOGIN_TIMEOUT, boxed(database.examine())).await };
-            // The table may be created later. If it is not, the first request says so.
-            let _ = connections.spawn(boxed(examine)).await;
-        }
+        self.connections.ready().await?;
+        let database = Arc::clone(self);
+        // The caller's runtime may have no timers.
+        let examine = async move { timeout(LOGIN_TIMEOUT, boxed(database.examine())).await };
+        // The table may be created later. If it is not, the first request says so.
+        let _ = self.connections.spawn(boxed(examine)).await;
         Ok(())
     }
 
     /// Waits for a connection, and looks up the table unless its layout is known. If this fails,
     /// nothing was changed.
     pub(crate) async fn ready(&self) -> Result<Layout, BackendError> {
-        if let Transport::Own(connections) = &self.transport {
-            connections.ready().await?;
-        }
+        self.connections.ready().await?;
         match self.known_layout() {
             Some(layout) => Ok(layout),
             // Boxed, because it is rare.
@@ -179,11 +175,8 @@ impl Database {
     /// Runs `statement` in the table's schema. `constant` names the SQL that a permission error
     /// recommends.
     async fn change(&self, statement: &str, constant: &str) -> Result<Layout, BackendError> {
-        let mut text = match self.transport {
-            // Each statement must see what other transactions have committed before it.
-            Transport::Own(_) => "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned(),
-            Transport::Borrowed(_) => String::new(),
-        };
+        // Each statement must see what other transactions have committed before it.
+        let mut text = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned();
         if let Some(path) = self.table.search_path() {
             text = format!("{text}SELECT set_config('search_path', {path}, true); ");
         }
@@ -215,13 +208,9 @@ impl Database {
     }
 
     /// Starts the task that looks for old rows at least once in each `interval`.
-    pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> Option<AbortOnDrop> {
-        match &self.transport {
-            Transport::Own(connections) => {
-                Some(connections.spawn(boxed(clean(Arc::downgrade(self), interval))))
-            }
-            Transport::Borrowed(_) => None,
-        }
+    pub(crate) fn start_cleaning(self: &Arc<Self>, interval: Duration) -> AbortOnDrop {
+        let cleaning = clean(Arc::downgrade(self), interval);
+        self.connections.spawn(boxed(cleaning))
     }
 }
 

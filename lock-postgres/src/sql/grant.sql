@@ -3,7 +3,7 @@
 -- Returns the token, or no row if nothing has changed.
 INSERT INTO :table AS l (key, owner, ends, token)
 SELECT $1, $2, clock_timestamp() + $3 * interval '1 us', :microseconds
--- With `AND`, the server would lock the row first, even in a transaction of the application.
+-- With `AND`, the server would lock the row before it has limited its waits.
 WHERE CASE WHEN :is_ready THEN
   -- A transaction that has checked the lock keeps this from locking the row.
   EXISTS (SELECT FROM :table AS l WHERE key = $1 AND :is_free FOR UPDATE SKIP LOCKED)

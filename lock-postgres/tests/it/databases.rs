@@ -192,11 +192,11 @@ async fn a_long_list_that_is_not_polled_delays_no_lock() {
 async fn the_losers_of_a_race_are_busy_at_every_isolation_level() {
     let server = PostgresServer::start_with(&["default_transaction_isolation=serializable"]);
     let mut clients = Vec::new();
+    // Behind a pooler, the client cannot change the isolation level of its sessions.
+    let pooler = lock_testkit::server::PgBouncer::start(&server);
     for _ in 0..3 {
         clients.push(client_of(&server.url()).await);
-        clients.push(PostgresBackend::from_client(Arc::new(
-            connect(&server.url()).await,
-        )));
+        clients.push(client_of(&pooler.url()).await);
     }
     for round in 0..30 {
         let (key, owners) = (key(&format!("k{}", round / 2)), [(); 6].map(|()| owner()));

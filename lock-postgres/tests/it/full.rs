@@ -63,35 +63,6 @@ mod without_the_migration {
     lock_testkit::backend_tests!(fixture = Postgres<Unmigrated>, only conformance, opt_in);
 }
 
-#[cfg(feature = "deadpool")]
-mod a_pool_of_the_application {
-    use lock_postgres::deadpool_postgres::{Manager, Pool};
-    use lock_postgres::tokio_postgres::{Config, NoTls};
-
-    use super::*;
-
-    struct OfApplication;
-
-    impl Kind for OfApplication {
-        async fn client(server: &str, _: &str) -> PostgresBackend {
-            let config: Config = server.parse().unwrap();
-            let pool = Pool::builder(Manager::new(config, NoTls)).max_size(4);
-            let pool = pool.build().unwrap();
-            // Each connection has a task. The cases look for tasks that a lock has left behind, so
-            // the connections are made before.
-            let mut connections = Vec::new();
-            while connections.len() < 4 {
-                connections.push(pool.get().await.unwrap());
-            }
-            drop(connections);
-            let backend = PostgresBackend::from_pool(pool);
-            backend.with_listener(server).unwrap()
-        }
-    }
-
-    lock_testkit::backend_tests!(fixture = Postgres<OfApplication>);
-}
-
 #[cfg(feature = "sqlx-0_9")]
 mod sqlx_0_9 {
     use super::*;

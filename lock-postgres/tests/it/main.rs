@@ -15,7 +15,6 @@
 
 mod batches;
 mod begin_checked;
-mod borrowed;
 mod check;
 mod combining;
 mod connections;

@@ -296,18 +296,16 @@ async fn a_user_that_loses_the_permission_for_advisory_locks_is_served() {
     }
 }
 
-/// `backend` shares the session of `client`.
-async fn assert_keeps_advisory_lock(
-    server: &PostgresServer,
-    backend: PostgresBackend,
-    client: &Client,
-) {
-    client
-        .batch_execute("SELECT pg_advisory_lock(7)")
-        .await
-        .unwrap();
+#[tokio::test]
+async fn the_application_keeps_its_advisory_lock_behind_a_pooler() {
+    let (server, _) = server_and_client().await;
+    let pooler = lock_testkit::server::PgBouncer::start(&server);
+    let backend = client_of(&pooler.url()).await;
+    let client = connect(&pooler.url()).await;
+    let advisory_lock = client.batch_execute("SELECT pg_advisory_lock(7)");
+    advisory_lock.await.unwrap();
     let backend = backend.with_listener(server.url()).unwrap();
-    let (me, _next) = take_in_turn(server, &backend).await;
+    let (me, _next) = take_in_turn(&server, &backend).await;
     backend.release(&key("k"), &me).await.unwrap();
     assert_eq!(
         server.sql(
@@ -315,22 +313,6 @@ async fn assert_keeps_advisory_lock(
         ),
         "7"
     );
-}
-
-#[tokio::test]
-async fn a_client_of_the_application_keeps_its_advisory_lock() {
-    let (server, _) = server_and_client().await;
-    let client = Arc::new(connect(&server.url()).await);
-    let backend = PostgresBackend::from_client(Arc::clone(&client));
-    assert_keeps_advisory_lock(&server, backend, &client).await;
-}
-
-#[tokio::test]
-async fn the_application_keeps_its_advisory_lock_behind_a_pooler() {
-    let (server, _) = server_and_client().await;
-    let pooler = lock_testkit::server::PgBouncer::start(&server);
-    let backend = client_of(&pooler.url()).await;
-    assert_keeps_advisory_lock(&server, backend, &connect(&pooler.url()).await).await;
 }
 
 #[tokio::test]

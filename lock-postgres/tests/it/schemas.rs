@@ -1,7 +1,5 @@
 //! Which table the locks are in.
 
-use std::sync::Arc;
-
 use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
@@ -77,10 +75,10 @@ async fn the_name_of_a_schema_stays_text() {
     let server = PostgresServer::start();
     let name = r#"A.b"'; -- $1 $create$ :table \ é"#;
     server.sql(&format!("CREATE SCHEMA \"{}\"", name.replace('"', "\"\"")));
-    let own = PostgresBackend::connect(server.url()).await.unwrap();
-    let borrowed = PostgresBackend::from_client(Arc::new(connect(&server.url()).await));
+    let pooler = lock_testkit::server::PgBouncer::start(&server);
     let mut client = connect(&server.url()).await;
-    for backend in [own, borrowed] {
+    for url in [server.url(), pooler.url()] {
+        let backend = PostgresBackend::connect(url).await.unwrap();
         let backend = backend.with_schema(name).unwrap();
         backend.migrate().await.unwrap();
         round_trip(&backend).await;

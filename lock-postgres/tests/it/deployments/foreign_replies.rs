@@ -163,13 +163,10 @@ impl Scene {
 }
 
 /// Each operation gets each kind of reply that any operation has got, including the empty ones.
-async fn no_foreign_reply_counts(
-    is_pooler: bool,
-    client: impl AsyncFnOnce(&str) -> PostgresBackend,
-) {
+async fn no_foreign_reply_counts(is_pooler: bool) {
     let (server, direct) = server_and_client().await;
     let replies = Shared::default();
-    let relayed = client(&start_relay(server.port(), is_pooler, &replies).await).await;
+    let relayed = client_of(&start_relay(server.port(), is_pooler, &replies).await).await;
     let scene = Scene {
         direct,
         relayed,
@@ -206,18 +203,12 @@ async fn no_foreign_reply_counts(
 
 #[tokio::test]
 async fn no_foreign_reply_counts_on_a_direct_connection() {
-    no_foreign_reply_counts(false, async |url| client_of(url).await).await;
+    no_foreign_reply_counts(false).await;
 }
 
 #[tokio::test]
 async fn no_foreign_reply_counts_behind_a_pooler() {
-    no_foreign_reply_counts(true, async |url| client_of(url).await).await;
-}
-
-#[tokio::test]
-async fn no_foreign_reply_counts_on_a_client_of_the_application() {
-    let client = async |url: &str| PostgresBackend::from_client(Arc::new(connect(url).await));
-    no_foreign_reply_counts(false, client).await;
+    no_foreign_reply_counts(true).await;
 }
 
 #[tokio::test]

@@ -1,4 +1,4 @@
-//! Through a pooler, with clients of the application's, and with TLS.
+//! Through a pooler, with sqlx, and with TLS.
 
 mod eager_pooler;
 mod foreign_replies;
@@ -27,8 +27,6 @@ mod sqlx_0_9 {
     mod tests;
 }
 
-use std::sync::Arc;
-
 use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _, LockGuard, Locks};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::error::SqlState;
@@ -36,25 +34,6 @@ use lock_postgres::tokio_postgres::types::Type;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 
 use crate::support::*;
-
-#[tokio::test]
-async fn a_client_of_the_application_works_without_wakeups() {
-    let server = PostgresServer::start();
-    let backend = PostgresBackend::from_client(Arc::new(connect(&server.url()).await));
-    backend.create_table().await.unwrap();
-    round_trip(&backend).await;
-    assert!(backend.wakeups().is_none() && !backend.capabilities().any_runtime);
-    let [holder, waiter] = [backend.clone(), backend].map(|backend| {
-        let lock = Locks::new(backend).lock("k");
-        lock.with_op_timeout(10 * SECOND)
-    });
-    let guard = holder.acquire().await.unwrap();
-    let (next, ()) = tokio::join!(waiter.acquire(), async {
-        tokio::time::sleep(SECOND / 5).await;
-        guard.release().await.unwrap();
-    });
-    next.unwrap().release().await.unwrap();
-}
 
 #[tokio::test]
 async fn no_session_of_a_pooler_listens_and_its_waiters_are_served() {

@@ -3,8 +3,6 @@
 mod grants;
 mod releases;
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 use lock_core::{AcquireRequest, LockBackend as _, LockKey, Owner, Ownership, Place};
 use lock_postgres::PostgresBackend;
@@ -157,28 +155,6 @@ async fn a_contended_lock_does_not_take_the_short_statements_from_another_one() 
     scene.forget();
     turn(&scene.backend, &scene.key).await;
     assert_eq!(scene.statements(), "grant free_uncontended");
-}
-
-#[tokio::test]
-async fn a_transaction_of_the_application_gets_no_row_lock_and_keeps_its_durability() {
-    let server = migrated_server();
-    let client = Arc::new(connect(&server.url()).await);
-    let backend = PostgresBackend::from_client(Arc::clone(&client));
-    let ([free, first, second], me) = (["free", "first", "second"].map(key), owner());
-    turn(&backend, &free).await;
-    take(&backend, &first, &me).await;
-    take(&backend, &second, &me).await;
-
-    client.batch_execute("BEGIN").await.unwrap();
-    attempt(&backend, &free, &me).await.unwrap_err();
-    let (alone, in_batch) =
-        tokio::join!(biased; backend.release(&first, &me), backend.release(&second, &me));
-    assert!(alone.is_err() && in_batch.is_err());
-    let state = "SELECT txid_current_if_assigned(), current_setting('synchronous_commit')";
-    let state = client.query_one(state, &[]).await.unwrap();
-    assert_eq!((state.get(0), state.get(1)), (None::<i64>, "on"));
-    client.batch_execute("COMMIT").await.unwrap();
-    assert_eq!(server.sql("SELECT count(owner) FROM fencelock"), "2");
 }
 
 /// A session keeps the plans that it has made for a small table.
