@@ -44,9 +44,10 @@ use crate::{table, url};
 /// after 5 to 10 idle seconds, except for one session that is reserved for renewals, which it
 /// closes after 10 to 20 idle seconds.
 ///
-/// With sqlx, and by default behind a pooler, each connection has one request in flight, and a
-/// renewal waits for at most one other request. Each response must return a random number from its
-/// request. If it does not, the outcome is unknown, and the backend replaces the connection.
+/// With sqlx and behind a pooler, each connection has one request in flight. The calls that wait
+/// for it share the next request, and a renewal waits for at most one other request. Each response
+/// must return a random number from its call. If it does not, the outcome is unknown, and the
+/// backend replaces the connection.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
 /// one that accepts writes.

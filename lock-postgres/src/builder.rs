@@ -26,8 +26,7 @@ use crate::url;
 /// | `schema`, `currentSchema`, `options[search_path]`, `options` | choose the table |
 /// | `sslmode`, `sslrootcert`, `sslcert`, `sslkey`, `channel_binding`, and sqlx's names for them | configure TLS |
 /// | `passfile`, `connect_timeout`, `application_name`, `keepalives_count` and the like | as in libpq |
-/// | `pipelining=always` | pipelines requests [behind a pooler](crate::guide#poolers) too. The default, `auto`, does so only on a direct connection |
-/// | settings of pools and caches, such as `pgbouncer` and `statement-cache-capacity` | none |
+/// | settings of pools and caches, such as `pgbouncer`, `pipelining` and `statement-cache-capacity` | none |
 /// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
 ///
 /// By default, a login times out after 15 s per host. After such a timeout, later logins get more

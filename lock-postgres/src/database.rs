@@ -7,9 +7,9 @@ use lock_core::backend::BackendError;
 use lock_core::backend::kit::lock;
 
 use crate::connections::{Connections, PooledSession, Route};
-use crate::driver::Row;
 use crate::error::{Failure, code};
 use crate::request::Request;
+use crate::row::Row;
 use crate::statement::{Argument, Layout, Statement, TableName, Text};
 
 /// How many times a request waits for a locked row, for 50 ms each time. Other clients of the lock
@@ -117,8 +117,8 @@ impl Database {
             let request = Arc::clone(&request);
             let send = |session: PooledSession| async move {
                 match route {
-                    Route::Renewal(_) => session.renew(&request).await,
-                    _ => session.run(&request).await,
+                    Route::Renewal(_) => session.renew(request).await,
+                    _ => session.run(request).await,
                 }
             };
             match self.connections.run(route, send).await {

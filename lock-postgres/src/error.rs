@@ -8,7 +8,6 @@ use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 pub(crate) mod code {
     pub(crate) const READ_ONLY: &str = "25006";
     pub(crate) const UNKNOWN_STATEMENT: &str = "26000";
-    pub(crate) const DUPLICATE_STATEMENT: &str = "42P05";
     pub(crate) const INVALID_AUTHORIZATION: &str = "28000";
     pub(crate) const INVALID_PASSWORD: &str = "28P01";
     pub(crate) const INVALID_SCHEMA: &str = "3F000";
@@ -36,7 +35,7 @@ pub(crate) enum Failure {
     Refused(ServerError),
     /// The reply does not fit the request. The next replies on that connection may not either.
     OutOfStep(BackendError),
-    /// The connection got out of step while the request waited for its turn.
+    /// The connection became unusable while the request waited for it.
     NotSent,
     Other(BackendError),
 }

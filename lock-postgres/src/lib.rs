@@ -33,10 +33,11 @@
 //! | `table` | finding, creating, migrating and cleaning the table |
 //! | `database` | over which connection and in which text a statement is sent |
 //! | `request` | the proof that a reply belongs to its request |
-//! | `connections/`, `round_trips` | the connections that the store owns |
+//! | `connections/` | the connections that the store owns |
+//! | `serial/` | many calls in one request, behind a pooler and on sqlx |
 //! | `client/`, `sqlx/` | the client libraries, behind the traits in `driver` |
 //! | `url/` | URLs, variables and the password file |
-//! | `statement/`, `sql/` | the statements and their arguments |
+//! | `statement/`, `sql/`, `row` | the statements, their arguments and their results |
 //! | `diagnosis` | checking the connection, the table and the permissions |
 //! | `error` | what an error means for a request |
 
@@ -56,7 +57,8 @@ pub mod guide {}
 mod listener;
 mod locks;
 mod request;
-mod round_trips;
+mod row;
+mod serial;
 #[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
 mod sqlx;
 mod statement;

@@ -29,9 +29,10 @@ use tokio::time::{sleep, timeout};
 use self::probe::Probe;
 use crate::connections::{Route, Server, Session};
 use crate::database::Database;
-use crate::driver::{Direct, OnMessage, Row};
+use crate::driver::OnMessage;
 use crate::error::Failure;
 use crate::request::Request;
+use crate::row::Row;
 use crate::statement::{self, Layout, hash};
 
 /// How often the connection is checked while there are waiters, and the timeout of that check. The
@@ -310,8 +311,7 @@ impl Receiver {
     /// Returns whether the session has the lock. Wake-ups work without it. A pooler keeps a session
     /// open after its client has died, so only a direct one takes the lock.
     async fn take_presence_lock(&self, session: &Session) -> bool {
-        let direct = session.connection.as_direct();
-        if !direct.is_some_and(Direct::has_advisory_locks) {
+        if !session.connection.has_advisory_locks() {
             return false;
         }
         let take = format!("SELECT pg_try_advisory_lock_shared({})", self.presence_lock);
@@ -390,7 +390,9 @@ impl Receiver {
 
 async fn is_same_database(session: &Session, locks: &Database) -> Result<bool, Failure> {
     let text = locks.text(&statement::IDENTITY, Layout::Unmigrated);
-    let ours = session.run(&Request::new(text, Vec::new())).await?;
+    let ours = session
+        .run(Arc::new(Request::new(text, Vec::new())))
+        .await?;
     let theirs = locks
         .run(Route::Any, &statement::IDENTITY, Vec::new())
         .await?;

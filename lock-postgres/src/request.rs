@@ -12,8 +12,8 @@ use std::sync::Arc;
 
 use lock_core::backend::BackendError;
 
-use crate::driver::{Row, Value};
 use crate::error::Failure;
+use crate::row::Row;
 use crate::statement::{Argument, Proof, Text};
 
 /// One call of a statement.
@@ -40,19 +40,22 @@ impl Request {
     /// Returns the statement's own rows, if `reply` belongs to this request.
     pub(crate) fn verify(&self, mut reply: Vec<Row>) -> Result<Vec<Row>, Failure> {
         let proof = self.text.proof();
-        let take_nonce =
-            |row: &mut Row| matches!(row.0.pop(), Some(Value::Number(last)) if last == self.nonce);
+        let take_nonce = |row: &mut Row| row.split_off_last().number(0) == Some(self.nonce);
         if !reply.iter_mut().all(take_nonce) || reply.is_empty() && proof != Proof::InAnyRows {
-            let error = BackendError::unknown("the response belongs to another request");
-            return Err(Failure::OutOfStep(error.with_advice(
-                "a pooler in transaction mode, such as Supavisor, can mix up the responses if any \
-                 of its clients pipelines requests, as a shared client of tokio-postgres does: give \
-                 the locks a database user of their own, or use the pooler's session mode",
-            )));
+            return Err(foreign_reply());
         }
         if proof == Proof::Added {
-            reply.retain_mut(|row| matches!(row.0.pop(), Some(Value::Number(1))));
+            reply.retain_mut(|row| row.split_off_last().is_true(0));
         }
         Ok(reply)
     }
+}
+
+pub(crate) fn foreign_reply() -> Failure {
+    let error = BackendError::unknown("the response belongs to another request");
+    Failure::OutOfStep(error.with_advice(
+        "a pooler in transaction mode, such as Supavisor, can mix up the responses if any of its \
+         clients pipelines requests, as a shared client of tokio-postgres does: give the locks a \
+         database user of their own, or use the pooler's session mode",
+    ))
 }

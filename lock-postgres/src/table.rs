@@ -17,8 +17,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::connections::Route;
 use crate::database::Database;
-use crate::driver::{LOGIN_TIMEOUT, Row};
+use crate::driver::LOGIN_TIMEOUT;
 use crate::error::{Failure, code, missing_table};
+use crate::row::Row;
 use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
 
 pub(crate) const TABLE: &str = include_str!("sql/table.sql");

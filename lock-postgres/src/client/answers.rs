@@ -8,8 +8,8 @@ use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use crate::driver::{Row, Value};
 use crate::error::{Failure, NO_WRITES, ServerError, read_only};
+use crate::row::{Row, Value};
 
 /// Runs one statement. The client does not log its text.
 pub(crate) async fn query(client: &Client, text: &str) -> Result<Vec<Row>, Failure> {
@@ -27,10 +27,13 @@ pub(super) fn rows(rows: &[tokio_postgres::Row]) -> Result<Vec<Row>, Error> {
 
 fn value(row: &tokio_postgres::Row, index: usize) -> Result<Value, Error> {
     let value = match row.columns().get(index).map(|column| column.type_()) {
-        Some(&Type::BOOL) => row.try_get::<_, Option<bool>>(index)?.map(Value::from),
-        Some(&Type::INT4) => row.try_get::<_, Option<i32>>(index)?.map(Value::from),
+        Some(&Type::BOOL) => row.try_get::<_, Option<bool>>(index)?.map(Value::Flag),
+        Some(&Type::INT4) => row
+            .try_get::<_, Option<i32>>(index)?
+            .map(i64::from)
+            .map(Value::Number),
         Some(&Type::INT8) => row.try_get::<_, Option<i64>>(index)?.map(Value::Number),
-        Some(&Type::TEXT) => row.try_get::<_, Option<String>>(index)?.map(Value::from),
+        Some(&Type::TEXT) => row.try_get::<_, Option<String>>(index)?.map(Value::Text),
         Some(&Type::BYTEA) => row.try_get::<_, Option<Vec<u8>>>(index)?.map(Value::Bytes),
         _ => None,
     };

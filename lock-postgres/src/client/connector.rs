@@ -22,7 +22,7 @@ use tokio_postgres::{Client, Config, Error, NoTls, Socket};
 
 use super::answers::{cause, connect_failed, is_about_tls};
 use super::connection::{ClientConnection, Messages};
-use super::{hosts, tls};
+use super::{direct, hosts, tls};
 use crate::driver::{CONNECT_TIMEOUT, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::code;
 use crate::url::{Mode, PasswordFile, Settings};
@@ -57,7 +57,6 @@ pub(crate) struct Connector {
     second_mode: Option<SslMode>,
     credentials: Option<CredentialsSource>,
     password_file: Option<PasswordFile>,
-    always_pipelines: bool,
     /// The login timeout for one address.
     login_timeout: LoginTimeout,
     /// The backoff between failed logins. Only this driver has one, because the application's pool
@@ -92,7 +91,6 @@ impl Connector {
             second_mode,
             credentials,
             password_file: file,
-            always_pipelines: settings.always_pipelines,
             ..Self::new(config, encrypted.unwrap_or_else(tls::unencrypted))
         })
     }
@@ -140,7 +138,6 @@ impl Connector {
             second_mode: None,
             credentials: None,
             password_file: None,
-            always_pipelines: false,
             login_timeout,
             pauses: LoginPauses::default(),
             last_host: AtomicUsize::new(0),
@@ -210,8 +207,8 @@ impl Connector {
     async fn primary_at(&self, mut host: Config) -> Result<Option<String>, BackendError> {
         host.target_session_attrs(TargetSessionAttrs::Any);
         let (client, messages) = self.open_host(&host).await?;
-        let connection =
-            ClientConnection::start(client, messages, false, Box::new(|_, _| {})).await?;
+        let connection = ClientConnection::start(client, messages, Box::new(|_, _| {}));
+        let connection = direct::set_up(connection).await?;
         let query = "SELECT date_part('epoch', pg_postmaster_start_time())::text \
                      WHERE current_setting('transaction_read_only') = 'off'";
         let row = connection.query(query).await?.pop();
@@ -333,11 +330,10 @@ impl Driver for Connector {
         let login = self.first_to_answer(&hosts, open);
         let (index, (client, messages)) = self.pauses.run(self, login).await?;
         self.last_host.store(index, Ordering::Relaxed);
-        let started = ClientConnection::start(client, messages, self.always_pipelines, on_message);
+        let set_up = direct::set_up(ClientConnection::start(client, messages, on_message));
         let failed = |failure| self.cannot_connect(&BackendError::from(failure));
-        Ok(Box::new(
-            self.in_time(started.map(|it| it.map_err(failed))).await?,
-        ))
+        self.in_time(set_up.map(|result| result.map_err(failed)))
+            .await
     }
 }
 

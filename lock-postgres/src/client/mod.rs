@@ -3,9 +3,10 @@
 mod answers;
 mod connection;
 mod connector;
+mod direct;
 mod hosts;
+mod pooled;
 mod pooler;
-mod serial;
 mod tls;
 
 pub(crate) use self::answers::{failure, query};

@@ -1,27 +1,22 @@
 //! A database, and how a statement runs over a connection to it.
-//!
-//! A pooler may send each transaction over a different session. So a statement is first called by
-//! name. If the session does not have it, the full text is sent, and the statement is prepared for
-//! later calls. Planning the text takes several times as long as running it.
 
-use std::collections::HashSet;
 use std::fmt;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
-use lock_core::backend::kit::{Connect, lock};
+use lock_core::backend::kit::Connect;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::abandoned::{AbandonedSessions, MAX_STUCK, MAX_STUCK_FOR_SPARE};
-use super::turns::Turns;
-use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage, Row};
+use crate::driver::{Call, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::{Failure, code};
 use crate::request::Request;
-use crate::statement::{Argument, Preamble, Text, tagged};
+use crate::row::Row;
+use crate::serial;
 
 /// Counts how often the primary was found to be demoted. A connection belongs to one epoch.
 pub(crate) type Epoch = u64;
@@ -40,23 +35,18 @@ pub(crate) struct Server {
 struct Shared {
     driver: Box<dyn Driver>,
     epoch: watch::Sender<Epoch>,
-    /// Some poolers reject `PREPARE`, or close the connection on it.
-    accepts_prepare: OnceLock<bool>,
+    /// Whether a probe has shown that calls by name work. Some poolers reject them, or close the
+    /// connection. That looks like a fault of the network, so each login probes until one succeeds.
+    accepts_names: AtomicBool,
     abandoned: AbandonedSessions,
 }
 
 /// An open connection of our own.
 pub(crate) struct Session {
     pub(crate) connection: Box<dyn Connection>,
-    turns: Turns,
     epoch: Epoch,
-    /// The hashes of the statements that have been used before. The server may still lack them: the
-    /// request may have been dropped, or a pooler may have changed the session.
-    used: Mutex<HashSet<u64>>,
     /// Whether a statement was dropped since the last response.
     is_abandoned: AtomicBool,
-    /// Whether a reply did not belong to its request.
-    is_out_of_step: AtomicBool,
     server: Server,
 }
 
@@ -76,7 +66,7 @@ impl Server {
         let shared = Arc::new(Shared {
             driver: Box::new(driver),
             epoch: watch::Sender::new(0),
-            accepts_prepare: OnceLock::new(),
+            accepts_names: AtomicBool::new(false),
             abandoned: AbandonedSessions::default(),
         });
         Self {
@@ -120,10 +110,7 @@ impl Server {
         let epoch = *self.shared.epoch.borrow();
         Ok(Session {
             epoch,
-            turns: Turns::default(),
-            used: Mutex::default(),
             is_abandoned: AtomicBool::new(false),
-            is_out_of_step: AtomicBool::new(false),
             connection: self.shared.driver.open(on_message).await?,
             server: self.clone(),
         })
@@ -163,15 +150,13 @@ impl Connect for Server {
         let session = session.inspect_err(|_| abandoned.login_failed())?;
         self.in_time(abandoned.admit(&*session.connection, self.max_stuck))
             .await?;
-        let accepts_prepare = &self.shared.accepts_prepare;
-        if session.connection.as_direct().is_some() || accepts_prepare.get().is_some() {
+        let accepts_names = &self.shared.accepts_names;
+        if session.connection.is_direct() || accepts_names.load(Ordering::Relaxed) {
             return Ok(session);
         }
-        let probe = "PREPARE fencelock_probe AS SELECT; DEALLOCATE fencelock_probe";
-        let probe = async { Ok(session.connection.execute(probe).await.is_ok()) };
-        let is_accepted = self.in_time(probe).await?;
-        accepts_prepare.get_or_init(|| is_accepted);
-        if is_accepted {
+        let probe = async { Ok(session.connection.execute(&serial::probe()).await.is_ok()) };
+        if self.in_time(probe).await? {
+            accepts_names.store(true, Ordering::Relaxed);
             return Ok(session);
         }
         drop(session);
@@ -184,7 +169,7 @@ impl Connect for Server {
 
     fn is_usable(&self, session: &Session) -> bool {
         !session.connection.is_closed()
-            && session.is_in_step()
+            && session.connection.is_in_step()
             && session.epoch == *self.shared.epoch.borrow()
     }
 }
@@ -196,44 +181,25 @@ impl fmt::Display for Server {
 }
 
 impl Session {
-    pub(crate) async fn run(&self, request: &Request) -> Result<Vec<Row>, Failure> {
-        let _turn = if self.connection.pipelines() {
-            None
-        } else {
-            Some(self.turns.for_other(&*self.connection).await)
+    pub(crate) async fn run(&self, request: Arc<Request>) -> Result<Vec<Row>, Failure> {
+        self.call(request, false).await
+    }
+
+    /// Like [`run`](Self::run), but ahead of the other calls that wait for the connection.
+    pub(crate) async fn renew(&self, request: Arc<Request>) -> Result<Vec<Row>, Failure> {
+        self.call(request, true).await
+    }
+
+    async fn call(&self, request: Arc<Request>, is_renewal: bool) -> Result<Vec<Row>, Failure> {
+        let call = Call {
+            request,
+            is_renewal,
+            is_by_name: self.server.shared.accepts_names.load(Ordering::Relaxed),
         };
-        self.send(request).await
-    }
-
-    /// Like [`run`](Self::run), but ahead of the other statements that wait for their turns.
-    pub(crate) async fn renew(&self, request: &Request) -> Result<Vec<Row>, Failure> {
-        let _turn = if self.connection.pipelines() {
-            None
-        } else {
-            Some(self.turns.for_renewals(&*self.connection).await)
-        };
-        self.send(request).await
-    }
-
-    pub(super) fn is_in_step(&self) -> bool {
-        !self.is_out_of_step.load(Ordering::Relaxed) && self.connection.is_in_step()
-    }
-
-    async fn send(&self, request: &Request) -> Result<Vec<Row>, Failure> {
-        if !self.is_in_step() {
-            return Err(Failure::NotSent);
-        }
         let unanswered = Unanswered(self);
-        let reply = match self.connection.as_direct() {
-            Some(direct) => direct.run(&request.text, &request.arguments).await,
-            None => self.run_by_name(&request.text, &request.arguments).await,
-        };
+        let rows = self.connection.call(call).await;
         std::mem::forget(unanswered);
         self.is_abandoned.store(false, Ordering::Relaxed);
-        let rows = reply.and_then(|reply| request.verify(reply));
-        if let Err(Failure::OutOfStep(_)) = rows {
-            self.is_out_of_step.store(true, Ordering::Relaxed);
-        }
         if rows.as_ref().is_err_and(|it| it.has_code(code::READ_ONLY)) {
             self.end_epoch();
         }
@@ -245,38 +211,6 @@ impl Session {
             .into());
         }
         rows
-    }
-
-    async fn run_by_name(&self, text: &Text, arguments: &[Argument]) -> Result<Vec<Row>, Failure> {
-        let (connection, preamble) = (&self.connection, Preamble::LimitWaits);
-        let whole = || tagged(&text.with_arguments(preamble, arguments));
-        if self.server.shared.accepts_prepare.get() != Some(&true) || text.is_rare() {
-            return connection.query(&whole()).await;
-        }
-        let call = tagged(&text.execute(preamble, arguments));
-        // On sqlx, the steps below would take three round trips. With a short timeout, each caller
-        // would give up before the statement is prepared.
-        if self.server.shared.driver.accepts_several_statements() && self.is_first_use(text) {
-            let both = format!("{}; {call}", tagged(&text.prepare(preamble)));
-            match connection.query(&both).await {
-                // Another client of a pooler has prepared the statement. Nothing has run.
-                Err(failure) if failure.has_code(code::DUPLICATE_STATEMENT) => {}
-                answer => return answer,
-            }
-        }
-        match connection.query(&call).await {
-            // Nothing has run.
-            Err(failure) if failure.has_code(code::UNKNOWN_STATEMENT) => {}
-            answer => return answer,
-        }
-        // Behind a pooler, another session may get the statement, or have it already.
-        let prepare = tagged(&text.prepare(preamble));
-        connection.query_and_prepare(&whole(), &prepare).await
-    }
-
-    fn is_first_use(&self, text: &Text) -> bool {
-        let mut used = lock(&self.used);
-        used.insert(text.hash)
     }
 
     /// Records that the server rejects writes. All connections of this epoch are replaced.
@@ -312,10 +246,10 @@ mod tests {
         let server = Server::new(Connector::from_url(url, None).unwrap());
         let session = server.connect().await.unwrap();
         let text = TABLES.text(&TableName::default(), Layout::Migrated);
-        let request = Request::new(Arc::new(text), Vec::new());
-        assert!(session.run(&request).await.is_ok());
+        let request = Arc::new(Request::new(Arc::new(text), Vec::new()));
+        assert!(session.run(Arc::clone(&request)).await.is_ok());
         let (answer, ()) =
-            tokio::join!(biased; session.run(&request), async { session.end_epoch() });
+            tokio::join!(biased; session.run(request), async { session.end_epoch() });
         assert!(BackendError::from(answer.err().unwrap()).may_have_been_applied());
     }
 }

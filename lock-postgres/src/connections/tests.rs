@@ -13,8 +13,9 @@ use lock_testkit::eventually;
 
 use super::abandoned::{MAX_STUCK, MAX_STUCK_FOR_SPARE};
 use super::*;
-use crate::driver::{Connection, Direct, Driver, OnMessage, Row, Value};
+use crate::driver::{Call, Connection, Driver, OnMessage};
 use crate::request::Request;
+use crate::row::{Row, Value};
 use crate::statement::{Layout, TABLES, TableName};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ struct State {
 
 struct FakeDriver(Arc<State>);
 
-/// Responds to the query that counts stuck sessions. Any other query hangs.
+/// Responds to the query that counts stuck sessions. Any call hangs.
 struct FakeConnection(Arc<State>);
 
 impl fmt::Display for FakeDriver {
@@ -70,10 +71,7 @@ impl Driver for FakeDriver {
 
 #[async_trait]
 impl Connection for FakeConnection {
-    async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
-        if !text.contains("pg_stat_activity") {
-            return pending().await;
-        }
+    async fn query(&self, _: &str) -> Result<Vec<Row>, Failure> {
         sleep(Duration::from_millis(10)).await;
         let stuck = self.0.stuck.load(Relaxed).try_into().unwrap();
         Ok(vec![Row(vec![Value::Number(stuck)])])
@@ -83,16 +81,20 @@ impl Connection for FakeConnection {
         Ok(())
     }
 
+    async fn call(&self, _: Call) -> Result<Vec<Row>, Failure> {
+        pending().await
+    }
+
+    fn is_in_step(&self) -> bool {
+        true
+    }
+
     fn is_closed(&self) -> bool {
         self.0.is_down.load(Relaxed)
     }
 
     async fn closed(&self) {
         pending().await
-    }
-
-    fn as_direct(&self) -> Option<&dyn Direct> {
-        None
     }
 }
 
@@ -107,10 +109,10 @@ async fn server_with_stuck_sessions(count: u64) -> (Server, Arc<State>) {
     let state = Arc::<State>::default();
     let server = Server::new(FakeDriver(Arc::clone(&state)));
     let text = TABLES.text(&TableName::default(), Layout::Migrated);
-    let request = Request::new(Arc::new(text), Vec::new());
+    let request = Arc::new(Request::new(Arc::new(text), Vec::new()));
     for _ in 0..count {
         let session = server.open_for_requests().await.unwrap();
-        assert!(session.run(&request).now_or_never().is_none());
+        assert!(session.run(Arc::clone(&request)).now_or_never().is_none());
     }
     state.stuck.store(count, Relaxed);
     state.logins.store(0, Relaxed);

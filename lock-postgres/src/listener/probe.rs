@@ -25,9 +25,10 @@ impl<'a> Probe<'a> {
         session: &'a Session,
     ) -> Result<Self, BackendError> {
         let login = async { Ok(server.open_for_requests().await?) };
-        let other = match session.connection.as_direct() {
-            Some(_) => None,
-            None => Some(server.in_time(login).await?),
+        let other = if session.connection.is_direct() {
+            None
+        } else {
+            Some(server.in_time(login).await?)
         };
         Ok(Self {
             server,

@@ -7,8 +7,8 @@ use lock_core::backend::{BackendError, LockKey};
 
 use super::Store;
 use crate::connections::Route;
-use crate::driver::Row;
 use crate::error::{Failure, code};
+use crate::row::Row;
 use crate::statement;
 use crate::statement::Argument::{Number, Word};
 

@@ -6,19 +6,19 @@ use lock_core::Holder;
 use lock_core::backend::Owner;
 use lock_core::fencing::FencingToken;
 
-use crate::driver::Row;
+use crate::row::Row;
 
 /// The first four columns of each result row that describes a lock.
-pub(super) struct Found<'a> {
+pub(super) struct Found {
     pub(super) token: FencingToken,
     /// `None` if the lock has no entry.
-    pub(super) owner: Option<&'a [u8]>,
+    pub(super) owner: Option<Vec<u8>>,
     remaining: Duration,
     others: u32,
 }
 
-impl<'a> Found<'a> {
-    pub(super) fn read(row: &'a Row) -> Self {
+impl Found {
+    pub(super) fn read(row: &Row) -> Self {
         Self {
             token: FencingToken::new(row.unsigned(0)),
             owner: row.bytes(1),
@@ -28,7 +28,7 @@ impl<'a> Found<'a> {
     }
 
     pub(super) fn holder(&self) -> Option<Holder> {
-        let owner = std::str::from_utf8(self.owner?).ok();
+        let owner = std::str::from_utf8(self.owner.as_ref()?).ok();
         let holder = Holder::new()
             .with_label(owner.and_then(Owner::label_in).map(str::to_owned))
             .with_remaining(Some(self.remaining))

@@ -9,8 +9,8 @@ use lock_core::fencing::FencingToken;
 use super::blockers::Blockers;
 use super::{Found, Store};
 use crate::database::WAITS;
-use crate::driver::Row;
 use crate::error::{row_is_locked, unexpected_answer};
+use crate::row::Row;
 use crate::statement;
 use crate::statement::Argument::{self, Number};
 

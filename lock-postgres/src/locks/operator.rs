@@ -14,8 +14,8 @@ use lock_core::fencing::FencingToken;
 use super::{Found, Store};
 use crate::connections::Route;
 use crate::database::WAITS;
-use crate::driver::Row;
 use crate::listener::payload;
+use crate::row::Row;
 use crate::statement::Argument::{Bytes, Number, Word};
 use crate::statement::{self, Layout};
 
@@ -128,8 +128,7 @@ impl Store {
         let arguments = vec![Bytes(prefix.to_owned()), Number(at_most)];
         let rows = self.database.run(Route::Own, &statement::LIST, arguments);
         let lock = |row: &Row| {
-            // Another program may have keys that are not text.
-            let key = row.text(4)?;
+            let key = row.key(4)?;
             let name = key.strip_prefix(prefix).unwrap_or_default();
             // The prefix may be a whole key.
             let key = LockKey::with_prefix(prefix, name).or_else(|_| LockKey::new(key));
@@ -152,10 +151,10 @@ impl Store {
             let arguments = texts.into_iter().chain([page]).collect();
             let rows = self.database.run(Route::Own, &statement::NOTES, arguments);
             let rows = rows.await?;
-            let keys: Vec<_> = rows.iter().filter_map(|row| row.text(0)).collect();
+            let keys: Vec<_> = rows.iter().filter_map(|row| row.key(0)).collect();
             jobs.extend(&keys);
             match keys.last().filter(|_| rows.len() == at_most) {
-                Some(key) => last = (*key).to_owned(),
+                Some(key) => last.clone_from(key),
                 None => break,
             }
         }

@@ -6,7 +6,7 @@ use lock_core::Holder;
 
 use super::Found;
 use super::attempts::RECHECK;
-use crate::driver::Row;
+use crate::row::Row;
 
 /// A lock is *hot* while its turns are shorter than this.
 const HOT_TURN: Duration = Duration::from_millis(25);

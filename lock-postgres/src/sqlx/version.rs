@@ -1,29 +1,26 @@
 //! The code for one version of sqlx.
 //!
-//! An sqlx connection runs one request at a time, and a request is not safe to cancel midway. So a
-//! task owns the connection, and skips the requests whose caller has gone.
+//! An sqlx connection runs one request at a time. It does not expose the process ID that
+//! distinguishes the server from a pooler either, so it is always [`Serial`].
 
-use std::convert::Infallible;
-use std::fmt;
-use std::sync::Arc;
-use std::time::Duration;
+use std::{fmt, mem};
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{LoginTimeout, boxed};
+use futures_util::StreamExt as _;
+use lock_core::backend::kit::LoginTimeout;
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
-use tokio::runtime::{Builder, Handle};
-use tokio::sync::{mpsc, oneshot};
+use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::raw_sql;
 use super::sqlx::postgres::{PgDatabaseError, PgListener, PgRow, PgSeverity};
 use super::sqlx::{
-    Column as _, ConnectOptions as _, Error, Executor, PgPool, Postgres, Row as _, Transaction,
-    TypeInfo as _,
+    ConnectOptions as _, Either, Error, Executor, PgPool, Postgres, Row as _, Transaction,
 };
-use crate::driver::{Connection, Direct, Driver, LOGIN_TIMEOUT, OnMessage, Row, Value};
+use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::{Failure, ServerError, read_only};
-use crate::round_trips::RoundTrips;
+use crate::row::Row;
+use crate::serial::{Reply, Serial, Wire};
 use crate::statement::TableName;
 use crate::{PostgresBackend, SqlxPool, TransactionSource};
 
@@ -45,8 +42,9 @@ impl TransactionSource for &PgPool {
     }
 
     async fn ask(it: &mut Self::Transaction, text: &str) -> Result<Option<String>, BackendError> {
-        let rows = rows((&mut **it).fetch_all(raw_sql(text)).await)?;
-        Ok(rows.first().and_then(|row| row.text(0)).map(str::to_owned))
+        let rows = (&mut **it).fetch_all(raw_sql(text)).await;
+        let first = rows.map_err(failure)?.first().map(text_row);
+        Ok(first.and_then(|row| row.text(0).map(str::to_owned)))
     }
 }
 
@@ -59,7 +57,7 @@ struct Sibling {
 impl Sibling {
     /// Each connection is a `PgListener`, because only a listener notices that an idle connection
     /// was closed.
-    async fn connect(&self) -> Result<Owned, Error> {
+    async fn connect(&self) -> Result<PgListener, Error> {
         // The text of a statement contains owners.
         let options = (*self.pool.connect_options())
             .clone()
@@ -76,7 +74,7 @@ impl Sibling {
             .acquire_timeout(self.login_timeout.get());
         let mut listener = PgListener::connect_with(&pool.connect_lazy_with(options)).await?;
         listener.eager_reconnect(false);
-        Ok(Owned(Some(listener)))
+        Ok(listener)
     }
 
     fn cannot_connect(&self, kind: BackendErrorKind, why: &dyn fmt::Display) -> BackendError {
@@ -89,7 +87,7 @@ impl Driver for Sibling {
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
         let transient =
             |why: &dyn fmt::Display| self.cannot_connect(BackendErrorKind::Transient, why);
-        let owned = self
+        let listener = self
             .login_timeout
             .run(self.connect(), |_| Error::PoolTimedOut)
             .await
@@ -108,22 +106,10 @@ impl Driver for Sibling {
                 }
                 (_, error) => transient(&error),
             })?;
-        let (requests, mut queue) = mpsc::unbounded_channel();
-        let (_alive, dropped) = oneshot::channel();
-        let round_trips = Arc::new(RoundTrips::new());
-        let measured = Arc::clone(&round_trips);
-        Handle::current().spawn(boxed(async move {
-            tokio::select! {
-                _ = owned.serve(&mut queue, on_message, &measured) => {}
-                _ = dropped => {}
-            }
-            fail_remaining(queue).await;
-        }));
-        let connection = Remote {
-            requests,
-            round_trips,
-            _alive,
-        };
+        let connection = Serial::start(Owned {
+            listener: Some(listener),
+            on_message,
+        });
         let shown = timeout(
             LOGIN_TIMEOUT,
             connection.query("SHOW transaction_read_only"),
@@ -134,10 +120,6 @@ impl Driver for Sibling {
             return Err(read_only(self));
         }
         Ok(Box::new(connection))
-    }
-
-    fn accepts_several_statements(&self) -> bool {
-        true
     }
 }
 
@@ -151,56 +133,41 @@ impl fmt::Display for Sibling {
     }
 }
 
-type Request = (String, oneshot::Sender<Result<Vec<Row>, Failure>>);
-
-/// Closes the queue, and fails its requests. Dropping the queue is not enough: a request that
-/// another thread adds at that moment would never get a response.
-async fn fail_remaining(mut queue: mpsc::UnboundedReceiver<Request>) {
-    queue.close();
-    while queue.recv().await.is_some() {}
+/// A connection in its task.
+struct Owned {
+    /// `None` only while this value is dropped.
+    listener: Option<PgListener>,
+    on_message: OnMessage,
 }
 
-/// A connection in its task.
-struct Owned(Option<PgListener>);
-
-impl Owned {
-    /// Returns when the connection has closed. sqlx must not silently reconnect.
-    async fn serve(
-        mut self,
-        queue: &mut mpsc::UnboundedReceiver<Request>,
-        mut on_message: OnMessage,
-        round_trips: &RoundTrips,
-    ) -> Option<()> {
-        let listener = self.0.as_mut()?;
-        loop {
-            let (text, caller) = tokio::select! {
-                biased;
-                message = listener.try_recv() => {
-                    let message = message.ok()??;
-                    on_message(message.process_id().into(), message.payload());
-                    continue;
+impl Wire for Owned {
+    /// After an error, sqlx reads the `ReadyForQuery` before it sends the next request.
+    async fn send(&mut self, text: &str) -> Reply {
+        let mut reply = Reply::default();
+        let Some(listener) = &mut self.listener else {
+            return reply;
+        };
+        let mut messages = listener.fetch_many(raw_sql(text));
+        let mut rows = Vec::new();
+        while let Some(message) = messages.next().await {
+            match message {
+                Ok(Either::Right(row)) => rows.push(text_row(&row)),
+                Ok(Either::Left(_completed)) => reply.results.push(mem::take(&mut rows)),
+                Err(error) => {
+                    reply.failure = Some(failure(error));
+                    break;
                 }
-                request = queue.recv() => request?,
-            };
-            // An empty request only waits for the earlier ones.
-            if caller.is_closed() || text.is_empty() {
-                let _ = caller.send(Ok(Vec::new()));
-                continue;
             }
-            let request = (&mut *listener).fetch_all(raw_sql(&text));
-            let answer = rows(round_trips.measure(request).await);
-            let has_ended = match &answer {
-                Ok(_) => false,
-                Err(Failure::Refused(server_error)) => server_error.is_fatal,
-                Err(_) => true,
-            };
-            if has_ended {
-                queue.close();
-            }
-            let _ = caller.send(answer);
-            if has_ended {
-                return None;
-            }
+        }
+        reply
+    }
+
+    /// The task ends after this, so sqlx does not silently reconnect.
+    async fn closed(&mut self) {
+        while let Some(listener) = &mut self.listener
+            && let Ok(Some(message)) = listener.try_recv().await
+        {
+            (self.on_message)(message.process_id().into(), message.payload());
         }
     }
 }
@@ -213,96 +180,20 @@ impl Drop for Owned {
             let ended = runtime.handle().clone();
             runtime.shutdown_background();
             let _entered = ended.enter();
-            self.0 = None;
+            self.listener = None;
         }
     }
 }
 
-/// A handle to the task that owns a connection.
-struct Remote {
-    requests: mpsc::UnboundedSender<Request>,
-    round_trips: Arc<RoundTrips>,
-    /// Ends the task when it is dropped.
-    _alive: oneshot::Sender<Infallible>,
-}
-
-#[async_trait]
-impl Connection for Remote {
-    async fn query(&self, text: &str) -> Result<Vec<Row>, Failure> {
-        let (caller, answer) = oneshot::channel();
-        let _ = self.requests.send((text.to_owned(), caller));
-        // The task responds to each request that it has sent, as long as this value lives.
-        let not_sent = |_| Err(BackendError::transient("the connection was closed").into());
-        answer.await.unwrap_or_else(not_sent)
-    }
-
-    async fn execute(&self, text: &str) -> Result<(), Failure> {
-        self.query(text).await.map(drop)
-    }
-
-    async fn idle(&self) {
-        let _ = self.query("").await;
-    }
-
-    fn is_on_time(&self, waited: Duration) -> bool {
-        self.round_trips.is_on_time(waited)
-    }
-
-    fn is_closed(&self) -> bool {
-        self.requests.is_closed()
-    }
-
-    async fn closed(&self) {
-        self.requests.closed().await;
-    }
-
-    /// sqlx does not expose the process ID that distinguishes the server from a pooler.
-    fn as_direct(&self) -> Option<&dyn Direct> {
-        None
-    }
-}
-
-fn rows(answer: Result<Vec<PgRow>, Error>) -> Result<Vec<Row>, Failure> {
-    let values = |row: &PgRow| {
-        let values = (0..row.len()).map(|index| value(row, index));
-        values.collect::<Result<_, _>>().map(Row)
-    };
-    let rows = answer.and_then(|rows| rows.iter().map(values).collect());
-    rows.map_err(failure)
-}
-
-fn value(row: &PgRow, index: usize) -> Result<Value, Error> {
-    let value = match row.try_column(index)?.type_info().name() {
-        "BOOL" => row.try_get::<Option<bool>, _>(index)?.map(Value::from),
-        "INT4" => row.try_get::<Option<i32>, _>(index)?.map(Value::from),
-        "INT8" => row.try_get::<Option<i64>, _>(index)?.map(Value::Number),
-        "TEXT" => row.try_get::<Option<String>, _>(index)?.map(Value::from),
-        "BYTEA" => match row.try_get::<Option<Vec<u8>>, _>(index) {
-            Ok(bytes) => bytes.map(Value::Bytes),
-            // sqlx reads only `bytea_output = hex`.
-            Err(error) => Some(Value::Bytes(
-                unescape(row.try_get_unchecked(index)?).ok_or(error)?,
-            )),
-        },
-        _ => None,
-    };
-    Ok(value.unwrap_or(Value::Null))
-}
-
-/// Reads the format of `bytea_output = escape`.
-fn unescape(mut text: &str) -> Option<Vec<u8>> {
-    let mut bytes = Vec::new();
-    while let Some((plain, rest)) = text.split_once('\\') {
-        bytes.extend(plain.bytes());
-        let (byte, rest) = match rest.strip_prefix('\\') {
-            Some(rest) => (b'\\', rest),
-            None => (u8::from_str_radix(rest.get(..3)?, 8).ok()?, rest.get(3..)?),
-        };
-        bytes.push(byte);
-        text = rest;
-    }
-    bytes.extend(text.bytes());
-    Some(bytes)
+/// The values of a simple query are text, whatever their types.
+fn text_row(row: &PgRow) -> Row {
+    let values = (0..row.len()).map(|index| {
+        row.try_get_unchecked::<Option<&str>, _>(index)
+            .ok()
+            .flatten()
+            .into()
+    });
+    Row(values.collect())
 }
 
 fn server_error(error: &Error) -> Option<ServerError> {
@@ -323,43 +214,5 @@ fn failure(error: Error) -> Failure {
         None => BackendError::unknown(error.to_string())
             .with_source(error)
             .into(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::thread;
-
-    use lock_core::backend::Moment;
-    use tokio::sync::oneshot::error::TryRecvError;
-
-    use super::*;
-
-    /// Adds requests on this thread while another one closes their queue.
-    fn send_while_the_queue_closes() {
-        let runtime = Builder::new_current_thread().build().unwrap();
-        let (requests, queue) = mpsc::unbounded_channel();
-        let answers: Vec<_> = thread::scope(|scope| {
-            scope.spawn(|| runtime.block_on(fail_remaining(queue)));
-            let send = |_| {
-                let (caller, answer) = oneshot::channel();
-                let sent = requests.send((String::new(), caller));
-                sent.ok().map(|()| answer)
-            };
-            (0..1000).map_while(send).collect()
-        });
-        for mut answer in answers {
-            let has_failed = matches!(answer.try_recv(), Err(TryRecvError::Closed));
-            assert!(has_failed, "a request still waits");
-        }
-    }
-
-    #[test]
-    fn a_request_fails_if_the_queue_closes_while_it_is_added() {
-        // Only a few rounds hit the race.
-        let start = Moment::now();
-        while start.elapsed() < Duration::from_secs(2) {
-            send_while_the_queue_closes();
-        }
     }
 }

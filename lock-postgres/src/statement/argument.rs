@@ -57,11 +57,7 @@ impl From<Duration> for Argument {
 impl fmt::Display for Argument {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Bytes(text) => {
-                f.write_str(r"E'\\x")?;
-                text.bytes().try_for_each(|byte| write!(f, "{byte:02x}"))?;
-                f.write_str("'::bytea")
-            }
+            Self::Bytes(text) => write!(f, r"E'\\x{}'::bytea", hex::encode(text)),
             Self::Word(word) => write!(f, "'{word}'"),
             Self::Number(number) => write!(f, "{number}"),
             Self::Flag(flag) => write!(f, "{flag}"),

@@ -29,8 +29,6 @@ pub(crate) struct Settings {
     pub(crate) security: Security,
     pub(crate) table: TableName,
     pub(crate) password_file: Option<PasswordFile>,
-    /// Whether requests are pipelined even behind a pooler.
-    pub(crate) always_pipelines: bool,
 }
 
 /// Reads a URL, or settings such as `host=db user=app`.
@@ -209,13 +207,7 @@ impl Reader {
         if let Some(password) = &self.password {
             config.password(password);
         }
-        let always_pipelines = match self.get("pipelining") {
-            None | Some("auto") => false,
-            Some("always") => true,
-            Some(_) => return Err("`pipelining` must be `auto` or `always`".to_owned()),
-        };
         let settings = Settings {
-            always_pipelines,
             config,
             table,
             security: Security::read(&self)?,

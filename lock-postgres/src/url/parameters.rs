@@ -31,10 +31,9 @@ pub(super) const OF_CLIENT: [&str; 16] = [
     "load_balance_hosts",
 ];
 
-const OURS: [&str; 10] = [
+const OURS: [&str; 9] = [
     "password",
     "passfile",
-    "pipelining",
     "schema",
     "search_path",
     "sslmode",
@@ -59,7 +58,7 @@ const ALIASES: [(&str, &str); 11] = [
     ("connectTimeout", "connect_timeout"),
 ];
 
-const IGNORED: [&str; 21] = [
+const IGNORED: [&str; 22] = [
     "client_encoding",
     "connection_limit",
     "default_query_exec_mode",
@@ -71,6 +70,7 @@ const IGNORED: [&str; 21] = [
     "max_idle_connection_lifetime",
     "max_protocol_version",
     "pgbouncer",
+    "pipelining",
     "prepareThreshold",
     "prepared_statement_cache_size",
     "reWriteBatchedInserts",

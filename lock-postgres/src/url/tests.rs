@@ -171,12 +171,11 @@ fn a_setting_that_cannot_be_honoured_is_refused_with_its_cure() {
 }
 
 #[test]
-fn only_the_parameter_pipelining_turns_on_pipelining_behind_a_pooler() {
-    assert!(settings("postgres://db?pipelining=always").always_pipelines);
-    assert!(!settings("postgres://db?pipelining=auto").always_pipelines);
-    // Supabase's URLs for Supavisor have this parameter.
-    assert!(!settings("postgres://db?pgbouncer=true").always_pipelines);
-    assert!(error("postgres://db?pipelining=1").contains("`auto` or `always`"));
+fn a_url_that_asks_for_pipelining_is_accepted() {
+    assert_eq!(
+        settings("postgres://db?pipelining=always").config,
+        settings("postgres://db").config
+    );
 }
 
 #[test]

@@ -10,6 +10,7 @@
     reason = "tests"
 )]
 
+mod bursts;
 mod capacity;
 #[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
 mod sqlx_latency;

@@ -14,7 +14,7 @@ use tokio::runtime::Handle;
 use super::wire::*;
 use crate::support::*;
 
-/// Concerns only the replies to statements, which are the requests that execute a portal.
+/// Concerns only the replies to calls, and not those that set up a session or prepare a statement.
 #[derive(Default)]
 struct Replies {
     seen: Vec<Vec<u8>>,
@@ -55,7 +55,8 @@ async fn relay(client: TcpStream, port: u16, is_pooler: bool, replies: Shared) -
         let (_, request) = read_until(&mut client, &[QUERY, SYNC]).await?;
         server.write_all(&request).await.ok()?;
         let (_, mut reply) = read_until(&mut server, &[READY_FOR_QUERY]).await?;
-        let is_statement = request.ends_with(b"E\0\0\0\x09\0\0\0\0\0S\0\0\0\x04");
+        let is_statement = request.ends_with(b"E\0\0\0\x09\0\0\0\0\0S\0\0\0\x04")
+            || request[0] == QUERY && request[5..].starts_with(b"/* fencelock");
         // An error cannot name its request.
         let has_failed = reply.windows(7).any(|bytes| bytes == b"SERROR\0");
         if is_statement && !has_failed {

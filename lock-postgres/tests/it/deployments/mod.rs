@@ -2,10 +2,11 @@
 
 mod eager_pooler;
 mod foreign_replies;
+mod serial;
+mod shared_requests;
 mod stalls;
 #[cfg(feature = "tls-ring")]
 mod tls;
-mod turns;
 mod wire;
 
 #[cfg(feature = "sqlx-0_8")]

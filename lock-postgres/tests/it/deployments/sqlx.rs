@@ -115,7 +115,6 @@ async fn concurrent_renewals_get_their_own_answers() {
     callers.join_all().await;
 }
 
-/// The connection counts the statement as prepared, and the server has never seen it.
 #[tokio::test]
 async fn locks_work_after_the_first_attempt_of_a_connection_was_dropped() {
     let (server, _) = server_and_client().await;

@@ -11,7 +11,7 @@ use lock_postgres::tokio_postgres::Config;
 use lock_testkit::eventually;
 use lock_testkit::server::{PgBouncer, PostgresServer};
 use lock_testkit::tcp_proxy::TcpProxy;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::eager_pooler::EagerPooler;
 use crate::support::*;
@@ -83,7 +83,7 @@ async fn block_writes(server: &PostgresServer) -> lock_postgres::tokio_postgres:
 }
 
 #[tokio::test]
-async fn a_turn_lasts_until_the_reply_although_its_caller_has_given_up() {
+async fn a_request_lasts_until_its_reply_although_its_caller_has_given_up() {
     let (server, _) = server_and_client().await;
     let pooler = EagerPooler::start(&server).await;
     let backend = client_of(&pooler.url()).await;
@@ -107,7 +107,7 @@ async fn a_turn_lasts_until_the_reply_although_its_caller_has_given_up() {
 }
 
 #[tokio::test]
-async fn a_turn_lasts_beyond_an_error_and_the_connection_stays() {
+async fn a_request_lasts_beyond_an_error_and_the_connection_stays() {
     let (server, direct) = server_and_client().await;
     let pooler = EagerPooler::start(&server).await;
     let backend = client_of(&pooler.url()).await;
@@ -125,7 +125,6 @@ async fn a_turn_lasts_beyond_an_error_and_the_connection_stays() {
     assert_eq!((pooler.pipelined(), pooler.logins()), (0, 1));
 }
 
-/// tokio-postgres does not report the end of such a reply.
 #[tokio::test]
 async fn a_statement_that_cannot_be_parsed_fails_no_other_request() {
     let (server, _) = server_and_client().await;
@@ -141,14 +140,14 @@ async fn a_statement_that_cannot_be_parsed_fails_no_other_request() {
     assert_eq!(pooler.pipelined(), 0);
 }
 
-async fn client_behind_proxy(pooler: &PgBouncer) -> (PostgresBackend, TcpProxy) {
+pub(super) async fn client_behind_proxy(pooler: &PgBouncer) -> (PostgresBackend, TcpProxy) {
     let pooler: Config = pooler.url().parse().unwrap();
     let proxy = TcpProxy::start(pooler.get_ports()[0]);
     (client_of(&url("postgres", &[proxy.port()])).await, proxy)
 }
 
 #[tokio::test]
-async fn a_renewal_overtakes_the_requests_that_wait_for_their_turns() {
+async fn a_renewal_overtakes_the_calls_that_wait_for_the_connection() {
     let (server, _) = server_and_client().await;
     let pooler = PgBouncer::start(&server);
     let (backend, proxy) = client_behind_proxy(&pooler).await;
@@ -159,7 +158,7 @@ async fn a_renewal_overtakes_the_requests_that_wait_for_their_turns() {
     proxy.set_handshake_time(TTL);
     proxy.set_delay(50 * MS);
     let finished = std::cell::Cell::new(0);
-    let reads = join_all((0..20).map(async |_| {
+    let reads = join_all((0..600).map(async |_| {
         backend.inspect(&k).await.unwrap();
         finished.set(finished.get() + 1);
     }));
@@ -168,7 +167,7 @@ async fn a_renewal_overtakes_the_requests_that_wait_for_their_turns() {
         finished.get()
     };
     let (_, before_renewal) = tokio::join!(biased; reads, renewal);
-    assert!(before_renewal < 10, "{before_renewal} requests came first");
+    assert!(before_renewal < 400, "{before_renewal} requests came first");
 }
 
 #[tokio::test]
@@ -189,40 +188,4 @@ async fn a_silent_connection_is_replaced_although_its_request_is_still_awaited()
         result = backend.inspect(&k) => panic!("{result:?}"),
         () = eventually("a new connection renews the lock", is_renewed) => {}
     }
-}
-
-/// If the process exits with a request in flight, PgBouncer closes that session of the server.
-#[tokio::test]
-async fn a_call_leaves_no_request_in_flight() {
-    let (server, _) = server_and_client().await;
-    let pooler = PgBouncer::start(&server);
-    let (backend, proxy) = client_behind_proxy(&pooler).await;
-    let mut prepare = proxy.stall_next("PREPARE fencelock_inspect");
-    let k = key("k");
-    let in_flight = async {
-        prepare.kept().await;
-        sleep(100 * MS).await;
-    };
-    tokio::select! {
-        biased;
-        result = backend.inspect(&k) => panic!("{result:?}"),
-        () = in_flight => {}
-    }
-}
-
-#[tokio::test]
-async fn a_url_can_turn_on_pipelining_behind_a_pooler() {
-    let (server, _) = server_and_client().await;
-    let pooler = PgBouncer::start(&server);
-    let config: Config = pooler.url().parse().unwrap();
-    let proxy = TcpProxy::start(config.get_ports()[0]);
-    let backend = client_of(&(url("postgres", &[proxy.port()]) + "?pipelining=always")).await;
-    round_trip(&backend).await;
-    // No other connection opens. One at a time, the requests would take more than three minutes.
-    proxy.set_handshake_time(TTL);
-    proxy.set_delay(SECOND / 2);
-    let k = key("k");
-    let reads = join_all((0..200).map(|_| backend.inspect(&k)));
-    let reads = timeout(60 * SECOND, reads).await.unwrap();
-    assert!(reads.iter().all(Result::is_ok), "{reads:?}");
 }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use lock_core::backend::Moment;
 use lock_core::backend::kit::lock;
 
-/// The timing of a connection's requests, without the time for which they wait for their turns.
-pub(crate) struct RoundTrips(Mutex<Timing>);
+/// The timing of a connection's requests, without the time for which they wait in its queue.
+pub(super) struct RoundTrips(Mutex<Timing>);
 
 struct Timing {
     /// When the last request was sent.
@@ -17,14 +17,14 @@ struct Timing {
 }
 
 impl RoundTrips {
-    pub(crate) fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self(Mutex::new(Timing {
             sent: Moment::now(),
             latency: Duration::ZERO,
         }))
     }
 
-    pub(crate) async fn measure<T>(&self, request: impl Future<Output = T>) -> T {
+    pub(super) async fn measure<T>(&self, request: impl Future<Output = T>) -> T {
         let sent = Moment::now();
         lock(&self.0).sent = sent;
         let reply = request.await;
@@ -34,7 +34,7 @@ impl RoundTrips {
 
     /// Whether the connection is not to blame if a caller gives up after `waited`. That is so if
     /// the next reply is not due yet, or if replies arrived for most of that time.
-    pub(crate) fn is_on_time(&self, waited: Duration) -> bool {
+    pub(super) fn is_on_time(&self, waited: Duration) -> bool {
         let timing = lock(&self.0);
         timing.sent.elapsed() < timing.latency.mul_f64(1.25).max(waited.div_f64(2.0))
     }
