@@ -104,15 +104,9 @@ impl KubernetesBackend {
     /// and the credentials, send the request, and return the response with its body unread. The
     /// backend never reconnects or reconfigures the client.
     ///
-    /// **Warning:** with a provided client, the loss of a lock can go unreported. A backend that
-    /// was created from a URL does not have this problem.
-    ///
-    /// A provided client may retry requests internally. So when the server rejects a release,
-    /// either the lock was lost, or an earlier try of the same release succeeded. To find out
-    /// which, the backend looks for its release among the last four writes, whose IDs the
-    /// Kubernetes `Lease` object keeps. This no longer works once other clients have written the
-    /// object four times. If the lock was lost, its `run` method then only logs a warning, and does
-    /// not return the error `Lost`.
+    /// A provided client may retry requests internally, so a rejected write does not prove that a
+    /// lock was lost. Each release therefore reads the `Lease` first. A backend that was created
+    /// from a URL saves that request.
     ///
     /// ```
     /// use fencelock::KubernetesBackend;

@@ -93,7 +93,7 @@ impl RecordStore for Leases {
         key: &LockKey,
         expected: Option<&Arc<Value>>,
         draft: Draft<'_>,
-    ) -> Result<Option<Arc<Value>>, BackendError> {
+    ) -> Result<WriteOutcome<Arc<Value>>, BackendError> {
         let name = name_of(key);
         let (method, path, mut lease) = match expected {
             Some(old) => (Method::PUT, format!("/{name}"), Value::clone(old)),
@@ -121,24 +121,20 @@ impl RecordStore for Leases {
             // An admission webhook may reject all dry runs, which must not slow down each renewal.
             self.may_update.store(true, Ordering::Relaxed);
         }
-        match answer.status {
-            StatusCode::CONFLICT => Ok(None),
-            StatusCode::NOT_FOUND if expected.is_some() => Ok(None),
-            _ => Ok(Some(Arc::new(answer.into_object().map_err(of_all_copies)?))),
-        }
+        let rejection = if self.api.retries() {
+            WriteOutcome::InDoubt
+        } else {
+            WriteOutcome::Rejected
+        };
+        Ok(match answer.status {
+            StatusCode::CONFLICT => rejection,
+            StatusCode::NOT_FOUND if expected.is_some() => rejection,
+            _ => WriteOutcome::Applied(Arc::new(answer.into_object().map_err(of_all_copies)?)),
+        })
     }
 
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&Arc<Value>>,
-        draft: Draft<'_>,
-    ) -> Result<WriteOutcome<Arc<Value>>, BackendError> {
-        Ok(match self.write(key, expected, draft).await? {
-            Some(lease) => WriteOutcome::Applied(lease),
-            None if self.api.retries() => WriteOutcome::InDoubt,
-            None => WriteOutcome::Rejected,
-        })
+    fn proves_rejections(&self) -> bool {
+        !self.api.retries()
     }
 
     /// Reads the server's clock from the timestamp of a Lease that is created in a dry run.

@@ -121,16 +121,6 @@ impl RecordStore for Store {
         key: &LockKey,
         expected: Option<&i64>,
         draft: Draft<'_>,
-    ) -> Result<Option<i64>, BackendError> {
-        let outcome = self.write_with_outcome(key, expected, draft).await?;
-        Ok(outcome.into_version())
-    }
-
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&i64>,
-        draft: Draft<'_>,
     ) -> Result<WriteOutcome<i64>, BackendError> {
         Ok(self.__write_batched(key, expected, draft).await?.outcome)
     }
@@ -153,6 +143,10 @@ impl RecordStore for Store {
             answer.ok_or_else(no_runtime)?.await
         });
         Ok(outcome.await?.with_version(version))
+    }
+
+    fn proves_rejections(&self) -> bool {
+        true
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

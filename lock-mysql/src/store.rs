@@ -106,16 +106,6 @@ impl RecordStore for Rows {
         key: &LockKey,
         expected: Option<&Version>,
         draft: Draft<'_>,
-    ) -> Result<Option<Version>, BackendError> {
-        let outcome = self.write_with_outcome(key, expected, draft).await?;
-        Ok(outcome.into_version())
-    }
-
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&Version>,
-        draft: Draft<'_>,
     ) -> Result<WriteOutcome<Version>, BackendError> {
         Ok(self.__write_batched(key, expected, draft).await?.outcome)
     }
@@ -145,6 +135,10 @@ impl RecordStore for Rows {
                 .spawn(boxed(async move { table.clean().await }));
         }
         Ok(batch)
+    }
+
+    fn proves_rejections(&self) -> bool {
+        true
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

@@ -82,18 +82,9 @@ impl ObjectStoreBackend {
     /// provides. It first checks that the server honours write preconditions, with a few writes to
     /// test objects that belong to no lock. The backend never reconnects or reconfigures the store.
     ///
-    /// **Warning:** with an `ObjectStore` that the application provides, the loss of a lock can go
-    /// unreported.
-    ///
-    /// Such a store may retry requests internally. So if the server rejects a release, either the
-    /// lock was already lost, or an earlier try of the same release succeeded. The backend can
-    /// normally tell which, because the lock's object records the IDs of its last four writes.
-    /// After four more writes by other clients, it can no longer tell. `Lock::run` then logs a
-    /// warning instead of returning `Lost`.
-    ///
-    /// A backend that was created from a URL knows whether it retried a release. It can therefore
-    /// mistake a lost lock for a successful release only if it really sent the release more than
-    /// once.
+    /// Such a store may retry requests internally, so a rejected write does not prove that a lock
+    /// was lost. Each release therefore reads the lock's object first. A backend that was created
+    /// from a URL counts its retries, and saves that request.
     ///
     /// ```
     /// # extern crate lock_object_store as fencelock;

@@ -63,16 +63,6 @@ impl RecordStore for Objects {
         key: &LockKey,
         expected: Option<&UpdateVersion>,
         draft: Draft<'_>,
-    ) -> Result<Option<UpdateVersion>, BackendError> {
-        let outcome = self.write_with_outcome(key, expected, draft).await?;
-        Ok(outcome.into_version())
-    }
-
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&UpdateVersion>,
-        draft: Draft<'_>,
     ) -> Result<WriteOutcome<UpdateVersion>, BackendError> {
         let (expected, text) = (expected.cloned(), draft.text.to_owned());
         let write = self.run(|folder| {
@@ -80,6 +70,11 @@ impl RecordStore for Objects {
             async move { folder.write(&path, expected, text).await }
         });
         write.await
+    }
+
+    /// Only the client of a URL counts the copies of a write.
+    fn proves_rejections(&self) -> bool {
+        !matches!(self, Self::Given(_))
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

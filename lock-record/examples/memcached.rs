@@ -40,18 +40,12 @@ impl RecordStore for Memcached {
         }))
     }
 
-    async fn write(
-        &self,
-        key: &LockKey,
-        expected: Option<&Digest>,
-        draft: Draft<'_>,
-    ) -> Result<Option<Digest>, BackendError> {
-        let outcome = self.write_with_outcome(key, expected, draft).await?;
-        Ok(outcome.into_version())
+    // This client never retries a request, so a rejected write was certainly not applied.
+    fn proves_rejections(&self) -> bool {
+        true
     }
 
-    // This client never retries a request, so a rejected write was certainly not applied.
-    async fn write_with_outcome(
+    async fn write(
         &self,
         key: &LockKey,
         expected: Option<&Digest>,

@@ -55,26 +55,20 @@ impl RecordStore for Table {
         key: &LockKey,
         expected: Option<&u64>,
         draft: Draft<'_>,
-    ) -> Result<Option<u64>, BackendError> {
+    ) -> Result<WriteOutcome<u64>, BackendError> {
         let mut rows = self.rows.lock().await;
         if rows.get(key.as_str()).map(|row| &row.version) != expected {
-            return Ok(None);
+            return Ok(WriteOutcome::Rejected);
         }
         let revision = self.revisions.fetch_add(1, Ordering::Relaxed);
         let row = Stored::new(Some(draft.text.to_owned()), revision, Some(self.stamp()));
         rows.insert(key.as_str().to_owned(), row);
-        Ok(Some(revision))
+        Ok(WriteOutcome::Applied(revision))
     }
 
     // This client never retries a request, so a rejected write was not applied.
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&u64>,
-        draft: Draft<'_>,
-    ) -> Result<WriteOutcome<u64>, BackendError> {
-        let revision = self.write(key, expected, draft).await?;
-        Ok(revision.map_or(WriteOutcome::Rejected, WriteOutcome::Applied))
+    fn proves_rejections(&self) -> bool {
+        true
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

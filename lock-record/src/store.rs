@@ -42,39 +42,30 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     /// Returns the record of `key`, or `None` if there is none.
     async fn read(&self, key: &LockKey) -> Result<Option<Stored<Self::Version>>, BackendError>;
 
-    /// Writes the record of `key` if it has the version `expected`, and returns the new version. If
-    /// `expected` is `None`, the record must not exist yet.
+    /// Writes the record of `key` if it has the version `expected`. If `expected` is `None`, the
+    /// record must not exist yet.
     ///
-    /// Returns `Ok(None)` if the store rejects the write. `Ok(None)` is also allowed if the write
-    /// may have been applied: when the client has retried a request whose first copy succeeded, or
-    /// when the write belongs to a batch that was partly applied.
+    /// If the condition fails, return [`Rejected`](WriteOutcome::Rejected) only if the client has
+    /// sent the write once, and [`InDoubt`](WriteOutcome::InDoubt) if it may have retried it.
     async fn write(
         &self,
         key: &LockKey,
         expected: Option<&Self::Version>,
         draft: Draft<'_>,
-    ) -> Result<Option<Self::Version>, BackendError>;
+    ) -> Result<WriteOutcome<Self::Version>, BackendError>;
 
-    /// Like [`write`](Self::write), and also returns whether a rejection is certain. The backend
-    /// sends all its writes through this method. The default calls `write`, and treats each
-    /// rejection as [`InDoubt`](WriteOutcome::InDoubt).
+    /// Whether [`write`](Self::write) returns [`Rejected`](WriteOutcome::Rejected) for a failed
+    /// condition, unless it knows that it has retried the request. `true` saves a read in each
+    /// release.
     ///
-    /// Implement it if the client knows that it has sent a write only once. A record keeps the IDs
-    /// of only its last four writes. With the default, a holder that lost its lock before those
-    /// writes cannot distinguish the loss from its own release: `run` then logs a warning, and does
-    /// not return [`Lost`](lock_core::LockError::Lost).
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&Self::Version>,
-        draft: Draft<'_>,
-    ) -> Result<WriteOutcome<Self::Version>, BackendError> {
-        let version = self.write(key, expected, draft).await?;
-        Ok(version.map_or(WriteOutcome::InDoubt, WriteOutcome::Applied))
+    /// The default is `false`, which is safe for any client. A release then reads the record before
+    /// it writes, because [`InDoubt`](WriteOutcome::InDoubt) does not tell a holder whether it has
+    /// lost its lock, or an earlier copy of its write has released it.
+    fn proves_rejections(&self) -> bool {
+        false
     }
 
-    /// Replaces `write_with_outcome` in a store whose server only counts the applied writes of a
-    /// batch.
+    /// Replaces `write` in a store whose server only counts the applied writes of a batch.
     #[doc(hidden)]
     async fn __write_batched(
         &self,
@@ -82,7 +73,7 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
         expected: Option<&Self::Version>,
         draft: Draft<'_>,
     ) -> Result<BatchOutcome<Self::Version>, BackendError> {
-        Ok(self.write_with_outcome(key, expected, draft).await?.into())
+        Ok(self.write(key, expected, draft).await?.into())
     }
 
     /// Returns a timestamp that the store generates during this call, by the clock of
@@ -144,7 +135,7 @@ pub trait RecordStore: Debug + Send + Sync + 'static {
     }
 }
 
-/// The result of [`RecordStore::write_with_outcome`].
+/// The result of [`RecordStore::write`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WriteOutcome<V> {
@@ -161,7 +152,7 @@ pub enum WriteOutcome<V> {
 }
 
 impl<V> WriteOutcome<V> {
-    /// The new version if the write was applied, as [`RecordStore::write`] returns it.
+    /// The new version if the write is known to have been applied.
     pub fn into_version(self) -> Option<V> {
         match self {
             Self::Applied(version) => Some(version),

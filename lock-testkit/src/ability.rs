@@ -24,8 +24,6 @@ pub enum Ability {
     EachHolder,
     /// A release reports that its lock was lost, even if other clients have held the lock since.
     /// Tested by [`cases::past_loss`](crate::cases::past_loss).
-    ///
-    /// A `lock-record` store needs `RecordStore::write_with_outcome` for this.
     PastLoss,
 }
 
@@ -38,10 +36,6 @@ impl Ability {
         Self::EachHolder,
         Self::PastLoss,
     ];
-
-    /// The abilities that `RecordBackend` has on any store.
-    pub(crate) const OF_RECORD_STORES: &'static [Self] =
-        &[Self::Shared, Self::Counted, Self::Mending, Self::EachHolder];
 
     /// The ability that all cases of `promise` need, if any.
     pub(crate) fn of(promise: &str) -> Option<Self> {

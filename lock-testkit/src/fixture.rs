@@ -37,11 +37,10 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     ///
     /// It then has [`Gap::Order`] and [`Gap::Expire`] in addition to its [`GAPS`](Self::GAPS). By
     /// default, it also has [`Gap::Wakeups`], a resolution of 500 ms, and all
-    /// [abilities](Self::ALSO) except [`Ability::PastLoss`].
+    /// [abilities](Self::ALSO).
     ///
     /// | Item | What a record store sets |
     /// |---|---|
-    /// | [`ALSO`](Self::ALSO) | all five abilities, if it implements `write_with_outcome` |
     /// | [`GAPS`](Self::GAPS) | [`Gap::Clock`] among them, if it does not timestamp its writes |
     /// | [`RESOLUTION`](Self::RESOLUTION) | twice the resolution of its timestamps, if that is more than 250 ms |
     /// | [`client`](Self::client) | a margin of zero. In [paused](Self::PAUSED) time, also `with_wall_clock` with a clock that follows that time |
@@ -64,7 +63,7 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     ///
     /// The cases of an [`Ability`] run only if it is declared here, and fail if the store lacks it.
     const ALSO: &'static [Ability] = if Self::RECORD_STORE {
-        Ability::OF_RECORD_STORES
+        Ability::ALL
     } else {
         &[]
     };
@@ -217,9 +216,6 @@ pub struct Constants {
     gaps: &'static [Gap],
     pub(crate) resolution: Duration,
     pub(crate) passing_on: LocalHandoff,
-    /// Whether a release that comes after a loss may have an unknown outcome. This is true of a
-    /// record store that cannot tell whether a rejection is certain.
-    pub(crate) has_doubtful_releases: bool,
 }
 
 impl Constants {
@@ -245,7 +241,6 @@ impl Constants {
             gaps: F::GAPS,
             resolution: F::RESOLUTION,
             passing_on: F::PASSING_ON,
-            has_doubtful_releases: F::RECORD_STORE && !F::ALSO.contains(&Ability::PastLoss),
         }
     }
 }

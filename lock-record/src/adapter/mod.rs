@@ -190,18 +190,14 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// Returns two facts about the store for the macro `backend_tests!`:
-    ///
-    /// 1. How much later than its ttl an entry may expire. This is `None` if the backend does not
-    ///    use the store's clock.
-    /// 2. Whether the store can report that a write was definitely rejected.
+    /// Returns how much later than its ttl an entry may expire, for the macro `backend_tests!`. The
+    /// inner value is `None` if the backend does not use the store's clock.
     #[doc(hidden)]
-    pub async fn __record_facts(&self) -> Result<Option<(Option<Duration>, bool)>, BackendError> {
+    pub async fn __record_facts(&self) -> Result<Option<Option<Duration>>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);
         let lateness =
             clock.map(|(now, margin)| now.resolution.saturating_mul(2).saturating_add(margin));
-        let has_certain_rejections = check::has_certain_rejections(&self.store).await?;
-        Ok(Some((lateness, has_certain_rejections)))
+        Ok(Some(lateness))
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {

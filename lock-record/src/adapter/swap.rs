@@ -108,6 +108,13 @@ impl<S: RecordStore> RecordBackend<S> {
                 Purpose::Force if may_be_applied && !self.is_rejected(batched).await => break,
                 // With fewer IDs, none was pushed out: the record was deleted and the lock lost.
                 Purpose::Releases(_) if may_be_applied && ids.len() >= WRITES_KEPT => {
+                    // Only a write after a read counts as a lost round. That read has found the
+                    // entries after their work had ended, so it is irrelevant who removed them.
+                    if lost > 0
+                        && let Some(answer) = refused.answers.pop()
+                    {
+                        return Ok(answer);
+                    }
                     let doubt = DoubtfulRelease::new(self.store.address());
                     doubt.resolve(self.is_rejected(batched).await)?;
                 }
@@ -205,7 +212,9 @@ impl<S: RecordStore> RecordBackend<S> {
         let view = lock(&self.views).get(key).cloned()?;
         let is_likely = match purpose {
             Purpose::Attempt => view.span.answered.elapsed() < SAMPLE_LASTS,
-            Purpose::Entries(_) | Purpose::Releases(_) => true,
+            Purpose::Entries(_) => true,
+            // Without a read, only a certain rejection can show that the lock was lost.
+            Purpose::Releases(_) => self.store.proves_rejections(),
             Purpose::Inspection | Purpose::Force => false,
         };
         (is_likely && view.is_good_guess()).then_some(view)

@@ -13,7 +13,7 @@ use tokio::time::sleep;
 use crate::drift::at_fastest;
 use crate::format::Record;
 use crate::random_id;
-use crate::store::{Draft, RecordStore, Stamp, Stored, WriteOutcome};
+use crate::store::{Draft, RecordStore, Stamp, Stored};
 pub use error::CheckError;
 
 const RACES: usize = 4;
@@ -87,15 +87,6 @@ pub(crate) async fn run_extended(
     let (text, _) = probe.write(None).await?;
     let found = store.read(&probe.key).await?.and_then(|it| it.text);
     ensure(found == Some(text), CheckError::CutsRecords)
-}
-
-/// Whether the store implements [`RecordStore::write_with_outcome`]. It creates a record twice.
-pub(crate) async fn has_certain_rejections(store: &impl RecordStore) -> Result<bool, BackendError> {
-    let probe = Probe::new(store, "")?;
-    probe.write(None).await?;
-    let text = probe.new_text()?;
-    let second = store.write_with_outcome(&probe.key, None, Draft::new(&text, None));
-    Ok(matches!(second.await, Ok(WriteOutcome::Rejected)))
 }
 
 /// Samples the clock for more than a second, so that a clock of whole seconds must jump.
@@ -181,7 +172,8 @@ impl<'a, S: RecordStore> Probe<'a, S> {
     async fn write(&self, expected: Option<&S::Version>) -> Result<(String, bool), BackendError> {
         let text = self.new_text()?;
         let draft = Draft::new(&text, self.holder.as_ref());
-        let version = self.store.write(&self.key, expected, draft).await?;
+        let outcome = self.store.write(&self.key, expected, draft).await?;
+        let version = outcome.into_version();
         Ok((text, version.is_some()))
     }
 

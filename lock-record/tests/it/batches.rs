@@ -8,7 +8,7 @@ use lock_core::backend::kit::Batches;
 use lock_core::{
     AcquireRequest, BackendError, ForceRelease as _, LockBackend as _, LockKey, Owner,
 };
-use lock_record::{BatchOutcome, Draft, RecordBackend, RecordStore, Stored};
+use lock_record::{BatchOutcome, Draft, RecordBackend, RecordStore, Stored, WriteOutcome};
 use tokio::time::{sleep, timeout};
 
 use crate::sim::{MS, SECOND, Sim, USUAL};
@@ -26,8 +26,8 @@ struct Counting {
 async fn send(sim: Sim, (): (), writes: Vec<Write>) -> Vec<Result<BatchOutcome<()>, BackendError>> {
     let mut applied = 0;
     for (key, expected, text) in &writes {
-        let version = sim.write(key, expected.as_ref(), Draft::new(text, None));
-        applied += usize::from(version.await.unwrap().is_some());
+        let outcome = sim.write(key, expected.as_ref(), Draft::new(text, None));
+        applied += usize::from(outcome.await.unwrap().into_version().is_some());
         if key.as_str() == "hot" && expected.is_some() {
             two_turns(&sim, key).await;
         }
@@ -56,8 +56,12 @@ impl RecordStore for Counting {
         _: &LockKey,
         _: Option<&String>,
         _: Draft<'_>,
-    ) -> Result<Option<String>, BackendError> {
+    ) -> Result<WriteOutcome<String>, BackendError> {
         panic!("each write is batched")
+    }
+
+    fn proves_rejections(&self) -> bool {
+        true
     }
 
     async fn __write_batched(

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 use async_trait::async_trait;
 use lock_core::{BackendError, BackendErrorKind, ForceRelease, LockKey, Locks};
-use lock_record::{CheckError, Draft, RecordBackend, RecordStore, Stored};
+use lock_record::{CheckError, Draft, RecordBackend, RecordStore, Stored, WriteOutcome};
 use lock_testkit::{Fixture, extended};
 
 /// Its versions begin at 1 for each row, and its list is empty. `fault` names one more fault.
@@ -59,10 +59,10 @@ impl RecordStore for Careless {
         key: &LockKey,
         expected: Option<&u64>,
         draft: Draft<'_>,
-    ) -> Result<Option<u64>, BackendError> {
+    ) -> Result<WriteOutcome<u64>, BackendError> {
         self.has_written.get_or_init(|| ());
         if self.read(key).await?.map(|it| it.version).as_ref() != expected {
-            return Ok(None);
+            return Ok(WriteOutcome::InDoubt);
         }
         if self.fault == "create" && expected.is_none() {
             tokio::task::yield_now().await;
@@ -89,7 +89,7 @@ impl RecordStore for Careless {
             .lock()
             .unwrap()
             .insert(self.name(key), Stored::new(Some(text), version, None));
-        Ok(Some(version))
+        Ok(WriteOutcome::Applied(version))
     }
 
     async fn list(&self, _: &str) -> Result<Vec<Stored<u64>>, BackendError> {

@@ -7,12 +7,7 @@ use std::process::Command;
 use lock_core::{ForceRelease as _, LockError, LockKey, RenewalPolicy};
 use tokio::time::sleep;
 
-use crate::sim::{Config, MS, SECOND, Sim, USUAL};
-
-const CERTAIN: Config = Config {
-    has_certain_rejections: true,
-    ..USUAL
-};
+use crate::sim::{CERTAIN, MS, SECOND, Sim, USUAL};
 
 /// Another process takes and releases the lock twice, which is four writes.
 async fn two_turns(sim: &Sim) {
@@ -60,9 +55,39 @@ async fn a_certain_rejection_leaves_an_earlier_write_of_the_same_version_in_doub
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_rejection_in_doubt_is_no_loss() {
+async fn a_store_that_proves_no_rejection_reports_a_loss() {
     let sim = Sim::new(USUAL, 1);
-    run(&sim, force_and_two_turns(&sim)).await.unwrap();
+    let result = run(&sim, force_and_two_turns(&sim)).await;
+    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
+}
+
+/// The first copy of the write releases the lock, and the response is that of a later copy.
+#[tokio::test(start_paused = true)]
+async fn a_retried_release_succeeds_although_its_write_is_overwritten() {
+    let sim = Sim::new(USUAL, 1);
+    let lock = sim.process().lock("k").with_op_timeout(10 * SECOND);
+    let guard = lock.acquire().await.unwrap();
+    sim.state().slow_refusal = Some(3 * SECOND);
+    let (result, ()) = tokio::join!(guard.release(), async {
+        sleep(SECOND).await;
+        two_turns(&sim).await;
+    });
+    result.unwrap();
+}
+
+/// The store proves most rejections, so the release does not read first. But this one is in doubt.
+async fn lose_in_doubt() -> Result<(), LockError> {
+    let sim = Sim::new(CERTAIN, 1);
+    let body = async {
+        force_and_two_turns(&sim).await;
+        sim.state().slow_refusal = Some(MS);
+    };
+    run(&sim, body).await
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rejection_in_doubt_is_no_loss() {
+    lose_in_doubt().await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,9 +121,8 @@ fn only_a_release_that_stays_in_doubt_causes_a_warning() {
 async fn each_doubt_is_an_event_and_only_the_first_is_a_warning() {
     if var_os("LOGS_DOUBTS").is_some() {
         tracing_subscriber::fmt().with_writer(stderr).init();
-        let sim = Sim::new(USUAL, 1);
         for _ in 0..3 {
-            run(&sim, force_and_two_turns(&sim)).await.unwrap();
+            lose_in_doubt().await.unwrap();
         }
         return;
     }

@@ -9,7 +9,7 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
-use crate::sim::{Config, MS, SECOND, Sim, USUAL};
+use crate::sim::{CERTAIN, Config, MS, SECOND, Sim, USUAL};
 
 /// Reads, writes and samples of the clock since the last call.
 fn counts(sim: &Sim) -> [u32; 3] {
@@ -18,7 +18,7 @@ fn counts(sim: &Sim) -> [u32; 3] {
 
 #[tokio::test(start_paused = true)]
 async fn each_call_takes_the_requests_that_the_guide_names() {
-    let sim = Sim::new(USUAL, 1);
+    let sim = Sim::new(CERTAIN, 1);
     let (one, other) = (sim.process().lock("k"), sim.process().lock("k"));
     let guard = one.try_acquire().await.unwrap();
     assert_eq!(counts(&sim), [1, 1, 1], "without a record");
@@ -34,6 +34,15 @@ async fn each_call_takes_the_requests_that_the_guide_names() {
     assert_eq!(counts(&sim), [0, 2, 0], "again");
     let _guard = sim.process().lock("k").try_acquire().await.unwrap();
     assert_eq!(counts(&sim), [1, 1, 1], "a free lock");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_release_reads_first_if_the_store_proves_no_rejection() {
+    let sim = Sim::new(USUAL, 1);
+    let guard = sim.process().lock("k").try_acquire().await.unwrap();
+    counts(&sim);
+    guard.release().await.unwrap();
+    assert_eq!(counts(&sim), [1, 1, 0]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -69,6 +69,11 @@ pub(crate) const USUAL: Config = Config {
     flaw: None,
 };
 
+pub(crate) const CERTAIN: Config = Config {
+    has_certain_rejections: true,
+    ..USUAL
+};
+
 struct Write {
     key: String,
     expected: Option<String>,
@@ -254,16 +259,6 @@ impl RecordStore for Sim {
         key: &LockKey,
         expected: Option<&String>,
         draft: Draft<'_>,
-    ) -> Result<Option<String>, BackendError> {
-        let outcome = self.write_with_outcome(key, expected, draft).await?;
-        Ok(outcome.into_version())
-    }
-
-    async fn write_with_outcome(
-        &self,
-        key: &LockKey,
-        expected: Option<&String>,
-        draft: Draft<'_>,
     ) -> Result<WriteOutcome<String>, BackendError> {
         let write = Write {
             key: key.as_str().to_owned(),
@@ -314,6 +309,10 @@ impl RecordStore for Sim {
             None if self.config.has_certain_rejections => WriteOutcome::Rejected,
             _ => WriteOutcome::InDoubt,
         })
+    }
+
+    fn proves_rejections(&self) -> bool {
+        self.config.has_certain_rejections
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {

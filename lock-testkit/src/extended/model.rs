@@ -14,19 +14,14 @@ use crate::{Fixture, seed};
 /// releases, and steps in the queue. Each must get the same response as from the model. No entry
 /// expires meanwhile.
 ///
-/// A [record store](Fixture::RECORD_STORE) without [`PastLoss`](crate::Ability::PastLoss) may
-/// report an unknown outcome for the release of an owner that has no entry. The default of
-/// `RecordStore::write_with_outcome` causes that.
-///
 /// A failure prints a short sequence that reproduces it. [`seed()`] chooses the sequences.
 pub async fn random_requests_get_the_answers_of_the_model<F: Fixture>(fixture: F) {
     let (one, other) = (fixture.client().await, fixture.client().await);
     let (mut random, can) = (Rng::with_seed(seed()), one.capabilities());
-    let has_doubtful_releases = fixture.constants().has_doubtful_releases;
     let difference = async |steps: &[Step]| {
         report_progress();
         let key = key(&fixture, "model");
-        let comparison = Comparison::new([&one, &other], key, has_doubtful_releases);
+        let comparison = Comparison::new([&one, &other], key);
         Box::pin(comparison.run(steps)).await.err()
     };
     let (start, usual) = (Moment::now(), if is_paused(&fixture) { 300 } else { 24 });

@@ -4,8 +4,8 @@ use std::fmt::Debug;
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, BackendErrorKind, FencingRange, LockBackend, LockKey, Owner,
-    Ownership, Place, Renew, RenewRequest, Wakeup,
+    AcquireRequest, Attempt, FencingRange, LockBackend, LockKey, Owner, Place, Renew, RenewRequest,
+    Wakeup,
 };
 
 use crate::Honest;
@@ -58,8 +58,6 @@ struct Waiter {
 pub(super) struct Comparison<'a> {
     clients: [&'a dyn LockBackend; 2],
     key: LockKey,
-    /// Whether the release of an owner without an entry may have an unknown outcome.
-    has_doubtful_releases: bool,
     owners: [Owner; OWNERS],
     model: Honest,
     /// The limit of each owner that holds the lock.
@@ -77,15 +75,10 @@ fn same<T: PartialEq + Debug>(what: &str, is: T, should: T) -> Compared {
 }
 
 impl<'a> Comparison<'a> {
-    pub(super) fn new(
-        clients: [&'a dyn LockBackend; 2],
-        key: LockKey,
-        has_doubtful_releases: bool,
-    ) -> Self {
+    pub(super) fn new(clients: [&'a dyn LockBackend; 2], key: LockKey) -> Self {
         Self {
             clients,
             key,
-            has_doubtful_releases,
             owners: std::array::from_fn(|_| owner()),
             model: Honest::new(),
             holders: [None; OWNERS],
@@ -147,11 +140,7 @@ impl<'a> Comparison<'a> {
         let answer = client.release(&self.key, &self.owners[owner]).await;
         let expected = self.model.release(self.key.as_str(), &self.owners[owner]);
         self.holders[owner] = None;
-        let may_doubt = self.has_doubtful_releases && expected != Ownership::Held;
-        match answer {
-            Err(error) if may_doubt && error.kind() == BackendErrorKind::Unknown => Ok(()),
-            answer => same("the response", answer?, expected),
-        }
+        same("the response", answer?, expected)
     }
 
     fn position(&self, owner: usize) -> Option<usize> {

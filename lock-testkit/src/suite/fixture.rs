@@ -8,7 +8,6 @@ use lock_core::{BackendError, ForceRelease, LockKey};
 use super::Store;
 use super::profile::Profile;
 use super::server::Server;
-use crate::ability::Ability;
 use crate::case::Case;
 use crate::deployment::Deployment;
 use crate::erased::Client;
@@ -40,9 +39,7 @@ impl Served {
             own_server = Some(Server::start(store).await);
         }
         let server_port = own_server.as_ref().map_or(shared_port, Server::port);
-        let mut constants = Constants::measured::<Self>(&profile.gaps, profile.resolution);
-        constants.has_doubtful_releases =
-            profile.is_record_store && !profile.abilities.contains(&Ability::PastLoss);
+        let constants = Constants::measured::<Self>(&profile.gaps, profile.resolution);
         Self {
             store,
             constants,

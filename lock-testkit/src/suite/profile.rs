@@ -17,8 +17,8 @@ use crate::gap::Gap;
 use crate::tcp_proxy::{Interception, TcpProxy};
 
 /// What a `RecordBackend` says about itself: how much later than its ttl an entry may expire, or
-/// `None` without a clock, and whether the store reports certain rejections.
-pub(super) type RecordFacts = (Option<Duration>, bool);
+/// `None` without a clock.
+pub(super) type RecordFacts = Option<Duration>;
 
 /// The round trips of an attempt on a record store: a read, a clock sample, and a write of two.
 const USUAL_ROUND_TRIPS: usize = 4;
@@ -49,7 +49,8 @@ impl Profile {
         let client = (store.connect)(port).await.expect("a client connects");
         let operator = (store.operator)(port).await.expect("a client connects");
         let record = (store.record_facts)(port).await;
-        let record = record.unwrap_or_else(|error| panic!("the first write fails: {error:?}"));
+        let record =
+            record.unwrap_or_else(|error| panic!("the store cannot read its clock: {error:?}"));
         let capabilities = client.capabilities();
 
         let is_undeclared = |gap: &Gap| gap.is_declared_in(&capabilities) == Some(false);
@@ -64,7 +65,7 @@ impl Profile {
             }
         }
         gaps.extend(operator.is_none().then_some(Gap::ForceRelease));
-        let lacks_clock = capabilities.watched_expiry || matches!(record, Some((None, _)));
+        let lacks_clock = capabilities.watched_expiry || matches!(record, Some(None));
         gaps.extend(lacks_clock.then_some(Gap::Clock));
 
         let mut mends = false;
@@ -81,11 +82,10 @@ impl Profile {
         }
         let has_ability = |ability: &Ability| match ability {
             Ability::Mending | Ability::EachHolder if !mends => false,
-            Ability::PastLoss => record.is_none_or(|(_, has_outcomes)| has_outcomes),
             _ => ability.is_declared_in(&capabilities),
         };
 
-        let lateness = record.map(|(lateness, _)| lateness.unwrap_or_default().max(SECOND / 2));
+        let lateness = record.map(|lateness| lateness.unwrap_or_default().max(SECOND / 2));
         let resolution = store.resolution.max(lateness.unwrap_or_default());
         assert!(
             resolution <= ROUNDING,

@@ -113,8 +113,8 @@ fn lack_of_ability(ability: Ability) -> Lack {
             "implement semaphores, and `force_release_if` and `details` of `ForceRelease`",
         ),
         Ability::PastLoss => (
-            "certain rejection of a write",
-            "implement `RecordStore::write_with_outcome`, if the client never retries a write",
+            "report of an earlier loss",
+            "nothing to add: the kit tests it on each store",
         ),
     };
     Lack {

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use fencelock::{BackendError, LockKey, Locks};
-use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored};
+use lock_record::{Draft, RecordBackend, RecordStore, Stamp, Stored, WriteOutcome};
 use serde_json::{Value, json};
 
 use super::{RELEASED, TODAY, TOKEN, assert_held, attempt, release};
@@ -97,13 +97,14 @@ impl RecordStore for Table {
         key: &LockKey,
         expected: Option<&Value>,
         draft: Draft<'_>,
-    ) -> Result<Option<Value>, BackendError> {
+    ) -> Result<WriteOutcome<Value>, BackendError> {
         let mut records = self.0.lock().unwrap();
-        Ok((records.get(key.as_str()) == expected).then(|| {
-            let record: Value = draft.text.parse().unwrap();
-            records.insert(key.as_str().to_owned(), record.clone());
-            record
-        }))
+        if records.get(key.as_str()) != expected {
+            return Ok(WriteOutcome::Rejected);
+        }
+        let record: Value = draft.text.parse().unwrap();
+        records.insert(key.as_str().to_owned(), record.clone());
+        Ok(WriteOutcome::Applied(record))
     }
 
     async fn now(&self) -> Result<Option<Stamp>, BackendError> {
