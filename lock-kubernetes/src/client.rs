@@ -24,6 +24,7 @@ use tokio::time::timeout;
 
 use crate::api::{Answer, Api, Body, Call, cause};
 use crate::backend::{boxed, checked_namespace};
+use crate::kubeconfig::{has_invalid_token, normalize};
 use crate::proxy::is_exempt;
 use crate::request_limiter::RequestLimiter;
 use crate::token_file::TokenFile;
@@ -78,8 +79,9 @@ impl Cluster {
         let mut file = Kubeconfig::default();
         for path in self.kubeconfig_paths()? {
             check("the kubeconfig file", &path)?;
-            let merged = Kubeconfig::read_from(path).and_then(|next| file.merge(next));
-            file = merged.map_err(|error| self.unreadable(&error))?;
+            let next = Kubeconfig::read_from(&path).map_err(|error| self.unreadable(&error))?;
+            let next = normalize(&next, &path).unwrap_or(next);
+            file = file.merge(next).map_err(|error| self.unreadable(&error))?;
         }
         for (field, path) in named_files(&file) {
             check(field, Path::new(path))?;
@@ -122,6 +124,11 @@ impl Cluster {
             return Err(refuse(
                 "certificate verification cannot be turned off: replace insecure-skip-tls-verify \
                  by certificate-authority in the kubeconfig file",
+            ));
+        }
+        if has_invalid_token(&config.auth_info) {
+            return Err(refuse(
+                "the token in the kubeconfig file has several lines or a control character",
             ));
         }
         let host = config.cluster_url.host().unwrap_or_default().to_owned();

@@ -10,6 +10,7 @@
 //! | File | Job |
 //! |---|---|
 //! | `builder.rs`, `client.rs` | `kubernetes://` URLs, and the kube client for them |
+//! | `kubeconfig.rs` | makes kube understand a kubeconfig file as kubectl does |
 //! | `token_file.rs` | a bearer token from a file that may be rotated |
 //! | `backend.rs` | the backend and its options |
 //! | `store.rs` | reads, writes and lists Leases, and asks for the server's time |
@@ -25,6 +26,8 @@ mod builder;
 #[cfg(feature = "client")]
 mod client;
 mod diagnosis;
+#[cfg(feature = "client")]
+mod kubeconfig;
 mod lease;
 #[cfg(feature = "client")]
 mod proxy;

@@ -1,4 +1,4 @@
-//! Token files and lists of kubeconfig files, as client-go accepts them.
+//! Tokens, empty fields and lists of kubeconfig files, as client-go accepts them.
 
 use std::path::Path;
 use std::process::Command;
@@ -56,6 +56,58 @@ async fn a_token_file_may_end_with_a_newline() {
     );
 }
 
+#[tokio::test]
+async fn an_empty_field_is_not_set_and_a_token_may_end_with_a_newline() {
+    let Some(namespace) = Namespace::new() else {
+        return;
+    };
+    let directory = Directory::new();
+    let config = directory.path().join("config");
+    let url = format!("kubernetes://?kubeconfig={}", config.display());
+    fs::write(directory.path().join("token"), "admin").unwrap();
+    let mut failures = Vec::new();
+    for user in [
+        json!({"token": "admin\n"}),
+        json!({"token": "", "tokenFile": "token"}),
+        json!({"token": "admin", "tokenFile": ""}),
+        json!({"token": "admin", "client-certificate": "", "client-key": ""}),
+        json!({"token": "admin", "client-certificate-data": "", "client-key-data": ""}),
+        json!({"token": "admin", "username": "", "password": "", "as": ""}),
+    ] {
+        write_kubeconfig(&config, &namespace, user.clone());
+        let status = lazy_lock(&url).status().await;
+        failures.extend(status.err().map(|error| format!("{user}: {error}")));
+    }
+    assert!(failures.is_empty(), "{failures:#?}");
+
+    write_kubeconfig(&config, &namespace, json!({"token": "hunter2\nhunter2"}));
+    let error = KubernetesBackend::builder(url).connect().await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent);
+    let text = error.to_string();
+    assert!(
+        text.contains("lines") && !text.contains("hunter2"),
+        "{text}"
+    );
+}
+
+/// What `kubectl config set-cluster` and `set-context` write into a new file.
+const WITHOUT_CURRENT_CONTEXT: &str = r#"
+apiVersion: v1
+clusters:
+- cluster:
+    server: ""
+  name: unused
+contexts:
+- context:
+    cluster: ""
+    user: ""
+  name: unused
+current-context: ""
+kind: Config
+preferences: {}
+users: null
+"#;
+
 /// The test reruns itself in a child process, to set `KUBECONFIG`.
 #[tokio::test]
 async fn a_listed_file_may_be_missing_unless_it_was_in_use() {
@@ -74,12 +126,13 @@ async fn a_listed_file_may_be_missing_unless_it_was_in_use() {
             json!({"token": token}),
         );
     }
+    fs::write(directory.path().join("new"), WITHOUT_CURRENT_CONTEXT).unwrap();
     let output = Command::new(env::current_exe().unwrap())
         .arg("a_listed_file_may_be_missing_unless_it_was_in_use")
         .current_dir(directory.path())
         .env_clear()
         .env("HOME", directory.path())
-        .envs([(IS_CHILD, "1"), ("KUBECONFIG", "missing:first::second")])
+        .envs([(IS_CHILD, "1"), ("KUBECONFIG", "missing:new:first::second")])
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
@@ -101,6 +154,7 @@ async fn remove_the_listed_files() {
     lazy_lock("kubernetes://").status().await.unwrap();
 
     fs::remove_file("second").unwrap();
+    fs::remove_file("new").unwrap();
     let error = lazy_lock("kubernetes://").status().await.unwrap_err();
     assert!(error.to_string().contains("KUBECONFIG"), "{error}");
 }
