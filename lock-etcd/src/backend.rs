@@ -37,7 +37,8 @@ use crate::locks::{Store, longest};
 /// A backend has one connection, to the first member that responds. It switches to another member
 /// when the current member is down, is unresponsive or has no leader, and logs in again when its
 /// login token has expired. The timeout of a login is 5 s at first, and grows each time a login
-/// times out.
+/// times out. Attempts fail if the hosts of the URL belong to
+/// [several clusters](crate::guide#urls).
 ///
 /// `etcd grpc-proxy` sends the keep-alives of etcd leases only twice a second. So if the client
 /// connects through that proxy, a renewal or an attempt can take 0.5 s longer, and a contended lock

@@ -30,7 +30,7 @@
 //! | `locks/` | the lock operations, and the leases of etcd |
 //! | `watch`, `line` | waking waiters, and their order |
 //! | `layout`, `entry` | the keys and the values in etcd |
-//! | `client/` | the connection, the messages, and what an error means for a request |
+//! | `client/` | the connection, the messages, what an error means for a request, and whether the hosts are one cluster |
 //! | `diagnosis` | the checks of `fencelock check` |
 //! | `url` | URLs |
 

@@ -78,3 +78,22 @@ fn a_job_runs_far_from_etcd_with_a_longer_op_timeout() {
     let status = String::from_utf8(output(status).stdout).unwrap();
     assert!(status.contains("only kept"), "{status}");
 }
+
+#[test]
+fn no_job_runs_on_the_hosts_of_two_clusters() {
+    if !EtcdServer::is_here() {
+        return;
+    }
+    let stage = Stage::new();
+    let [one, other] = [(); 2].map(|()| EtcdServer::start());
+    let url = format!("{},127.0.0.1:{}", one.url(), other.port());
+    let mut run = stage.run("", "true");
+    run.env("LOCK_URL", &url);
+    let refused = output(run);
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert!(error.contains("different clusters"), "{refused:?}");
+    assert_eq!(refused.status.code(), Some(69));
+    let mut list = stage.tool(["list"]);
+    list.env("LOCK_URL", &url);
+    assert_eq!(code(list), 0);
+}

@@ -31,6 +31,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// A range scan may return large values that other applications wrote.
 const LARGEST_RESPONSE: usize = 256 << 20;
 
+/// Clones share the connection.
+#[derive(Clone)]
 pub(crate) struct Connection {
     pub(super) member: Member,
     /// The member's cluster ID, if the member has reported it.

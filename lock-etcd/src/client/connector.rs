@@ -1,75 +1,45 @@
-//! Opens a connection to a member that has a leader, and logs in.
+//! Chooses the member for a new connection: one that has a leader, in the cluster that has our
+//! locks.
 
 use std::collections::BTreeMap;
-use std::error::Error;
-use std::net::SocketAddr;
-use std::sync::Mutex;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
-use std::{fmt, io};
 
 use futures_util::future::join_all;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    Connect, CredentialsSource, LoginPauses, LoginTimeout, Resolver, first_to_answer, lock, warn,
-    within,
+    Connect, CredentialsSource, LoginPauses, LoginTimeout, first_to_answer, lock, within,
 };
-use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, plaintext_password};
-use tokio::net::TcpStream;
-use tonic::{Code, Status};
+use lock_core::backend::{BackendError, BackendErrorKind, plaintext_password};
 
 use super::connection::Connection;
-use super::error::{Effect, classify, root_cause};
-use super::keys::Keys;
-use super::messages::{Authenticate, LeaseTimeToLive};
-use super::tls::{self, Tls};
-use crate::url::{Member, Url, invalid};
-
-/// The initial login timeout. It grows after a login times out.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The next address is tried after a fifth of this. A lock with a ttl of 10 s must find another
-/// member between two renewals.
-const PACE: Duration = Duration::from_millis(2500);
+use super::dialer::{CONNECT_TIMEOUT, Dialer, Login, PACE, is_final};
+use super::messages::LeaseTimeToLive;
+use super::survey::{Destination, Survey};
+use crate::url::{Member, Url};
 
 pub(crate) struct Connector {
-    url: Url,
-    credentials: Option<CredentialsSource>,
+    dialer: Arc<Dialer>,
     /// The index of the member to try first. It is the one after the last connection's member,
     /// because a connection is replaced when its member is down, is unresponsive or has no leader.
     preferred: AtomicUsize,
-    /// The cluster ID of the last connection, or 0.
-    cluster: AtomicU64,
+    /// The survey of the last connection.
+    survey: Mutex<Option<Arc<Survey>>>,
+    /// Whether an attempt has been allowed.
+    has_allowed_attempt: AtomicBool,
     login_timeout: LoginTimeout,
     pauses: LoginPauses,
 }
 
-/// The settings that all attempts to open one connection share.
-struct Login {
-    tls: Option<Tls>,
-    user: Option<Authenticate>,
-}
-
 impl Connector {
     pub(crate) fn new(url: Url, source: Option<CredentialsSource>) -> Result<Self, BackendError> {
-        if source.is_none() && url.user.is_empty() != url.password.is_none() {
-            return Err(invalid(
-                "write both user and password, or neither, as in etcd://user:password@host",
-            ));
-        }
-        if let Some(files) = &url.tls {
-            tls::load(files)?;
-        } else if source.is_some() || url.password.is_some() {
-            let members = url.members.iter();
-            let remote = members.filter(|member| !plaintext_password::is_local(&member.host));
-            let remote: Vec<_> = remote.map(Member::to_string).collect();
-            plaintext_password::warn(&remote, "use etcds://");
-        }
         Ok(Self {
-            url,
-            credentials: source,
+            dialer: Arc::new(Dialer::new(url, source)?),
             preferred: AtomicUsize::new(0),
-            cluster: AtomicU64::new(0),
+            survey: Mutex::new(None),
+            has_allowed_attempt: AtomicBool::new(false),
             login_timeout: LoginTimeout::growing(CONNECT_TIMEOUT),
             pauses: LoginPauses::default(),
         })
@@ -77,39 +47,57 @@ impl Connector {
 
     /// Makes the next connection go to `member` again, because only the login has to be renewed.
     pub(super) fn prefer(&self, member: &Member) {
-        let index = self.url.members.iter().position(|it| it == member);
+        let index = self.dialer.url.members.iter().position(|it| it == member);
         self.preferred.store(index.unwrap_or(0), Ordering::Relaxed);
     }
 
-    const fn uses_tls(&self) -> bool {
-        self.url.tls.is_some()
+    /// Fails if the hosts belong to several clusters. It sends no request, and needs an earlier
+    /// connection.
+    ///
+    /// The error is transient once locks have worked, so that a stray server ends no candidate.
+    pub(crate) async fn allow_attempt(&self) -> Result<(), BackendError> {
+        let survey = lock(&self.survey).clone();
+        if let Some(survey) = survey
+            && let Some(host) = survey.foreign_host().await?
+        {
+            let error = survey.conflict_with(&host);
+            return Err(if self.has_allowed_attempt.load(Ordering::Relaxed) {
+                error
+            } else {
+                error.with_kind(BackendErrorKind::Permanent)
+            });
+        }
+        self.has_allowed_attempt.store(true, Ordering::Relaxed);
+        Ok(())
     }
 
     pub(crate) fn diagnose_tls(&self) -> Finding {
         let is_local = |member: &Member| plaintext_password::is_local(&member.host);
-        let is_local = self.url.members.iter().all(is_local);
-        Finding::tls(self.uses_tls(), is_local, "use etcds://")
+        let is_local = self.dialer.url.members.iter().all(is_local);
+        Finding::tls(self.dialer.uses_tls(), is_local, "use etcds://")
     }
 
     /// Connects to each of several members. Servers with default settings have the same cluster ID,
     /// so each is also asked whether it knows `lease`.
     pub(crate) async fn diagnose_hosts(&self, lease: i64) -> Vec<Finding> {
         let cluster_of = async |member| {
-            let login = self.login().await?;
+            let login = self.dialer.login().await?;
             let ask = async {
-                let connection = self.open(member, &login).await?;
+                let connection = self.dialer.open(member, &login).await?;
                 let left = connection
                     .call(LeaseTimeToLive {
                         id: lease,
                         keys: false,
                     })
                     .await;
-                let left = left.map_err(|status| self.refusal(&status, member))?.ttl;
+                let left = left
+                    .map_err(|status| self.dialer.refusal(&status, member))?
+                    .ttl;
                 Ok(Some(format!("{:?} {}", connection.cluster, left > 0)))
             };
             within(CONNECT_TIMEOUT, ask).await
         };
-        let members = &self.url.members;
+        let members = &self.dialer.url.members;
         if members.len() == 1 {
             return Vec::new();
         }
@@ -127,167 +115,61 @@ impl Connector {
         )
     }
 
-    async fn login(&self) -> Result<Login, BackendError> {
-        let mut name = self.url.user.clone();
-        let mut password = self.url.password.clone();
-        if let Some(source) = &self.credentials {
-            let asked = source.ask().await?;
-            password = Some(asked.1);
-            if !asked.0.is_empty() {
-                name = asked.0;
-            }
-        }
-        // The files were readable earlier, so a failure may mean that they are being rotated.
-        let tls = self.url.tls.as_ref().map(tls::load).transpose();
-        Ok(Login {
-            tls: tls.map_err(|error| BackendError::transient(error.to_string()))?,
-            user: password.map(|password| Authenticate { name, password }),
-        })
-    }
-
-    /// Tries the addresses of one member: a host name can resolve to a whole cluster.
-    async fn open(&self, member: &Member, login: &Login) -> Result<Connection, BackendError> {
-        let resolver = Resolver::default();
-        let addresses = resolver.resolve(&member.host, member.port, PACE).await;
-        let addresses = addresses.map_err(|error| cannot_connect(member, &error))?;
-        let open = |address| async move {
-            let mut connection = dial(member, address, login.tls.as_ref()).await?;
-            let greeted = self.greet(&mut connection, login.user.clone()).await;
-            greeted.map_err(|status| self.refusal(&status, member))?;
-            Ok(connection)
-        };
-        let opened = first_to_answer(&addresses, PACE, open, is_final).await;
-        opened.map_err(|error| error.unwrap_or_else(|| self.no_answer(PACE)))
-    }
-
-    async fn greet(
-        &self,
-        connection: &mut Connection,
-        user: Option<Authenticate>,
-    ) -> Result<(), Status> {
-        if let Some(user) = user {
-            match connection.call(user).await {
-                Ok(answer) => {
-                    connection.set_token(&answer.token)?;
-                    connection.cluster = answer.header.map(|it| it.cluster_id);
-                }
-                Err(status) if !status.message().ends_with("authentication is not enabled") => {
-                    return Err(status);
-                }
-                _ => {}
-            }
-        }
-        // A member responds to a read only after a majority has confirmed its leader. It checks the
-        // permissions after that, and a user may have them for only a part of the folder.
-        let any_key = Keys::one(format!("{}\0", self.url.folder).as_bytes());
-        match connection.call(any_key.range()).await {
-            Ok(found) => connection.cluster = found.header.map(|it| it.cluster_id),
-            Err(status) if status.code() == Code::PermissionDenied => {}
-            Err(status) => return Err(status),
-        }
-        Ok(())
-    }
-
-    /// This is only a warning, because a cluster that is restored from a backup has a new ID too.
-    fn warn_of_other_cluster(&self, connection: &Connection) {
-        if let Some(id) = connection.cluster
-            && ![0, id].contains(&self.cluster.swap(id, Ordering::Relaxed))
-        {
-            let member = &connection.member;
-            warn(&format!(
-                "etcd at {member} reports a different cluster ID than the previous connection \
-                 did. Separate clusters do not share locks, so a lock can have two holders: run \
-                 `fencelock check`"
-            ));
-        }
-    }
-
-    fn refusal(&self, status: &Status, member: &Member) -> BackendError {
-        if let Some(source) = status.source() {
-            let advice = match &self.url.tls {
-                None => {
-                    "check that this etcd member is running. If it uses TLS, write etcds:// in the \
-                     URL"
-                }
-                Some(_) => {
-                    "the server may need a client certificate, or may have rejected the one in the \
-                     URL: check the URL parameters cert and key"
-                }
-            };
-            let cause = self.uses_tls().then_some(BackendErrorCause::Tls);
-            return cannot_connect(member, source)
-                .with_cause(cause)
-                .with_advice(advice);
-        }
-        let error = classify(status, Effect::None, member);
-        match self.credentials {
-            // The next credentials may be right.
-            Some(_) => error.with_kind(BackendErrorKind::Transient),
-            None => error,
-        }
-    }
-
-    fn no_answer(&self, limit: Duration) -> BackendError {
-        let why = format!("no response within {limit:?}");
-        BackendError::transient(format!("cannot connect to {self}: {why}"))
-    }
-}
-
-async fn dial(
-    member: &Member,
-    address: SocketAddr,
-    tls: Option<&Tls>,
-) -> Result<Connection, BackendError> {
-    let stream = TcpStream::connect(address).await;
-    let stream = stream.and_then(|stream| stream.set_nodelay(true).map(|()| stream));
-    let stream = stream.map_err(|error| cannot_connect(member, &error))?;
-    let opened = async {
-        match tls {
-            Some(tls) => {
-                let stream = tls.wrap(&member.host, stream).await?;
-                Connection::over(stream, "https", member.clone()).await
-            }
-            None => Connection::over(stream, "http", member.clone()).await,
-        }
-    };
-    let cause = tls.map(|_| BackendErrorCause::Tls);
-    opened
-        .await
-        .map_err(|error| tls::with_remedy(cannot_connect(member, &*error).with_cause(cause)))
-}
-
-fn cannot_connect(member: &Member, error: &(dyn Error + 'static)) -> BackendError {
-    // rustls uses this kind when either side rejects a certificate.
-    let (kind, advice) = match error.downcast_ref::<io::Error>().map(io::Error::kind) {
-        Some(io::ErrorKind::InvalidData) => (BackendErrorKind::Permanent, ""),
-        // A load balancer without a member behind it does the same, so this may be temporary.
-        Some(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
-            BackendErrorKind::Transient,
-            "if this port has no TLS, write etcd:// instead of etcds://",
-        ),
-        _ => (BackendErrorKind::Transient, ""),
-    };
-    let text = format!("cannot connect to {member}: {}", root_cause(error));
-    BackendError::new(kind, text).with_advice(advice)
-}
-
-/// Whether trying other members is pointless. All members have the same users, but each has its own
-/// certificate.
-fn is_final(error: &BackendError) -> bool {
-    error.kind() == BackendErrorKind::Permanent
-        && error.known_cause() != Some(BackendErrorCause::Tls)
-}
-
-impl Connector {
     async fn open_any(&self) -> Result<Connection, BackendError> {
-        let login = &self.login().await?;
-        let mut members: Vec<_> = self.url.members.iter().cloned().enumerate().collect();
+        let login = self.dialer.login().await?;
+        let previous = lock(&self.survey).clone();
+        let previous = previous.as_deref();
+        let restored = Mutex::new(None);
+        let opened = self.open_home(&login, previous, &restored).await;
+        // No host responds for the previous cluster, so the new one has replaced it.
+        let connection = opened.or_else(|error| lock(&restored).take().ok_or(error))?;
+        let survey = Survey::start(Arc::clone(&self.dialer), login, &connection, previous);
+        *lock(&self.survey) = Some(Arc::new(survey));
+        Ok(connection)
+    }
+
+    /// Connects to the cluster of the `previous` connection, or to any cluster without one. A
+    /// connection to a cluster with a new ID is set aside in `restored`.
+    async fn open_home(
+        &self,
+        login: &Login,
+        previous: Option<&Survey>,
+        restored: &Mutex<Option<Connection>>,
+    ) -> Result<Connection, BackendError> {
+        let open_member = |member: Member| async move {
+            let opened = self.dialer.open(&member, login).await;
+            let Some(previous) = previous else {
+                return opened;
+            };
+            // Another cluster has other users, so its error must not end the search.
+            let connection = opened.map_err(|error| {
+                if previous.is_home(&member) {
+                    error
+                } else {
+                    error.with_kind(BackendErrorKind::Transient)
+                }
+            })?;
+            match previous.destination_of(&connection) {
+                Destination::Home => return Ok(connection),
+                Destination::New => *lock(restored) = Some(connection),
+                Destination::Foreign => {}
+            }
+            Err(previous.conflict_with(&member))
+        };
+        let mut members: Vec<_> = self
+            .dialer
+            .url
+            .members
+            .iter()
+            .cloned()
+            .enumerate()
+            .collect();
         members.rotate_left(self.preferred.load(Ordering::Relaxed));
         // A member that is down must not hide that the others have no leader.
         let failures = &Mutex::new(BTreeMap::new());
         let failures = || lock(failures);
         let open = |(index, member): (usize, Member)| async move {
-            let opened = self.open(&member, login).await;
+            let opened = open_member(member).await;
             match &opened {
                 Ok(_) => self
                     .preferred
@@ -299,10 +181,7 @@ impl Connector {
         let opening = first_to_answer(&members, PACE, open, is_final);
         let limit = self.login_timeout.get();
         match self.login_timeout.run(opening, |_| None).await {
-            Ok(connection) => {
-                self.warn_of_other_cluster(&connection);
-                Ok(connection)
-            }
+            Ok(connection) => Ok(connection),
             Err(Some(error)) if is_final(&error) => Err(error),
             Err(Some(error)) => {
                 let (failures, mut kind) = (failures(), error.kind());
@@ -313,7 +192,7 @@ impl Connector {
                 let all: Vec<_> = failures.values().map(ToString::to_string).collect();
                 Err(BackendError::new(kind, all.join("; ")).with_cause(error.known_cause()))
             }
-            Err(None) => Err(self.no_answer(limit)),
+            Err(None) => Err(self.dialer.no_answer(limit)),
         }
     }
 }
@@ -336,8 +215,6 @@ impl Connect for Connector {
 
 impl fmt::Display for Connector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut members: Vec<_> = self.url.members.iter().map(Member::to_string).collect();
-        members.sort();
-        f.write_str(&members.join(","))
+        self.dialer.fmt(f)
     }
 }

@@ -27,6 +27,7 @@ calls! {
     LeaseTimeToLive => Lease, "Lease/LeaseTimeToLive";
     Watch => WatchResponse, "Watch/Watch";
     Authenticate => Token, "Auth/Authenticate";
+    MemberList => Members, "Cluster/MemberList";
 }
 
 /// A message, with the number and the protobuf type of each field.
@@ -137,6 +138,15 @@ messages! {
     WatchResponse {
         canceled: bool = (tag = "4", bool),
         cancel_reason: String = (tag = "6", string),
+    }
+    MemberList {}
+    /// `MemberListResponse`.
+    Members {
+        members: Vec<ListedMember> = (tag = "2", message, repeated),
+    }
+    /// `Member`.
+    ListedMember {
+        client_urls: Vec<String> = (tag = "4", string, repeated),
     }
     Authenticate {
         name: String = (tag = "1", string),

@@ -4,9 +4,11 @@
 
 mod connection;
 mod connector;
+mod dialer;
 mod error;
 mod keys;
 pub(crate) mod messages;
+mod survey;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]
 mod tls;
 

@@ -74,6 +74,11 @@ impl Store {
             ticket.claim = claim;
             ticket.allow_for(start.elapsed());
         }
+        // After the read, which has opened the connection. A holder may still hand its lock over,
+        // and record the success of its job under a helper key.
+        if request.from.is_none() && !request.key.__is_helper() {
+            self.client.connector().allow_attempt().await?;
+        }
         if entries.newest_foreign().is_some() {
             // `etcdctl lock` ignores the claim, which may therefore never go away.
             ticket.claim = 0;

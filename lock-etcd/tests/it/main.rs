@@ -12,6 +12,7 @@
 mod condition;
 mod conformance;
 mod etcdctl;
+mod hosts;
 mod keys;
 mod late_copies;
 mod latency;

@@ -123,8 +123,8 @@ async fn no_lock_relies_on_a_lease_that_a_former_leader_knew() {
 #[tokio::test]
 async fn the_request_after_a_timeout_goes_to_another_member() {
     need_etcd!();
-    let (frozen, other) = (EtcdServer::start(), SHARED.port());
-    let client = connect(&format!("{},127.0.0.1:{other}", frozen.url())).await;
+    let frozen = SHARED.grpc_proxy();
+    let client = connect(&format!("{},127.0.0.1:{}", frozen.url(), SHARED.port())).await;
     frozen.pause();
     let _ = timeout(2 * SECOND, client.inspect(&key("k"))).await;
     let answer = timeout(10 * SECOND, client.inspect(&key("k"))).await;
