@@ -108,13 +108,14 @@ packages() {
 }
 
 # released_programs COMMIT FOLDER: a package there with the examples and the README's code of that
-# release.
+# release, after the upgrade steps.
 released_programs() {
     local release=$1 folder=$2/programs-$1 example
     require_commit "$release"
     mkdir -p "$folder/src"
     git archive "$release" README.md ':(glob)examples/**/*.rs' | tar -x -C "$folder"
     git archive "$release" ':(glob)lock-*/examples/**' | tar -x -C "$folder" --strip-components 1
+    git -C "$folder" apply --allow-empty <.ci/upgrade-steps.patch
     # These examples have tests, and no `main`.
     for example in "$folder"/examples/{memcached,payment_traits,testing}.rs; do
         echo 'fn main() {}' >>"$example"
