@@ -69,8 +69,8 @@ impl Database {
         let settings = row.text(0).filter(|it| !it.is_empty())?;
         let text =
             format!("{settings}, so a crash can lose a grant, and a lock can get a second holder");
-        let advice = "turn fsync and synchronous_commit on, and keep the table logged; to protect \
-                      only a leader, use `with_takeover_delay` or --takeover-delay";
+        let advice = "turn fsync on, and keep the table logged; to protect only a leader, \
+                      use `with_takeover_delay` or --takeover-delay";
         Some(Finding::new("durability", Verdict::Warning, text, advice))
     }
 

@@ -109,10 +109,7 @@ fn on_postgres() {
         (beside(server.port()), ""),
         (beside(down.number()), "hosts:warning"),
         (other.url(), "durability:warning"),
-        (
-            server.url() + "?options=-csynchronous_commit%3Doff",
-            "durability:warning",
-        ),
+        (server.url() + "?options=-csynchronous_commit%3Doff", ""),
     ] {
         assert_finds(&stage, &url, "", expected);
     }

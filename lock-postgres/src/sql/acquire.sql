@@ -8,7 +8,7 @@ WITH asked AS MATERIALIZED (
     SELECT owner, ends, token, :waiters AS waiters, clock_timestamp() AS t
     FROM :table AS l WHERE key = asked.key
   ) AS l ON true
-  WHERE :is_ready
+  WHERE (SELECT :begins_grant)
 ), granted AS (
   INSERT INTO :table AS l (key, owner, ends, token)
   SELECT DISTINCT ON (key) key, id, clock_timestamp() + ttl * interval '1 us', :microseconds

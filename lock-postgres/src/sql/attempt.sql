@@ -3,7 +3,7 @@
 -- $5: places, $6: microseconds for which a refused waiter keeps its place.
 -- Returns for each the holder, the outcome, the time, and the microseconds until the next attempt.
 WITH asked AS MATERIALIZED (
-  SELECT $1 AS key WHERE :is_ready
+  SELECT $1 AS key WHERE :begins_grant
 ), l AS MATERIALIZED (
   SELECT l.key, owner, ends, token, holders, waiters, coalesce(l.t, clock_timestamp()) AS t
   FROM asked LEFT JOIN LATERAL (:locked_row) AS l ON true

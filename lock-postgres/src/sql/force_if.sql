@@ -3,7 +3,7 @@
 -- Returns each former and present holder, whether it was ended, and the row's token afterwards.
 -- A free lock has one row of nulls.
 WITH asked AS MATERIALIZED (
-  SELECT $1 AS key WHERE :is_ready
+  SELECT $1 AS key WHERE :begins_grant
 ), l AS MATERIALIZED (
   SELECT l.* FROM asked, LATERAL (:locked_row) AS l
 ), held AS MATERIALIZED (

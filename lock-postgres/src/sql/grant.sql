@@ -4,7 +4,7 @@
 INSERT INTO :table AS l (key, owner, ends, token)
 SELECT $1, $2, clock_timestamp() + $3 * interval '1 us', :microseconds
 -- With `AND`, the server would lock the row before it has limited its waits.
-WHERE CASE WHEN :is_ready THEN
+WHERE CASE WHEN :begins_grant THEN
   -- A transaction that has checked the lock keeps this from locking the row.
   EXISTS (SELECT FROM :table AS l WHERE key = $1 AND :is_free FOR UPDATE SKIP LOCKED)
   OR NOT EXISTS (SELECT FROM :table WHERE key = $1)

@@ -7,7 +7,7 @@ WITH waited AS MATERIALIZED (
     -- Tells the release that this waiter needs no message.
     pg_try_advisory_xact_lock_shared(hashtextextended(encode($1, 'hex'), $4)),
     pg_advisory_xact_lock_shared(:bell)
-  FROM :table WHERE key = $1
+  FROM :table WHERE key = $1 AND (SELECT :begins_grant)
     AND NOT jsonb_path_exists(waiters, '$[*] ? (@.place < $p)', jsonb_build_object('p', $4))
 )
 -- The snapshot is older than the release. `ON CONFLICT` locks and reads the newest row.

@@ -10,7 +10,7 @@ WITH asked AS MATERIALIZED (
     -- Of two requests for one entry, the longer one counts.
     ORDER BY key, ttl DESC
   ) AS asked
-  WHERE :is_ready GROUP BY key ORDER BY key
+  WHERE (SELECT :begins_grant) GROUP BY key ORDER BY key
 ), next AS MATERIALIZED (
   SELECT asked.key, ids, numbers, l.owner, l.token, held.*
   FROM asked LEFT JOIN LATERAL (:locked_row) AS l ON true, LATERAL (

@@ -7,7 +7,7 @@ UPDATE :table SET
   waiters = nullif(
     jsonb_path_query_array(waiters, '$[*] ? (@.place != $p)', jsonb_build_object('p', $4)), '[]')
 WHERE key = (
-  SELECT key FROM :table WHERE key = $1 AND (SELECT :is_ready) AND owner IS NULL
+  SELECT key FROM :table WHERE key = $1 AND (SELECT :begins_grant) AND owner IS NULL
     AND NOT jsonb_path_exists(waiters, '$[*] ? (@.place < $p)', jsonb_build_object('p', $4))
   -- A new token needs the row lock that conflicts with the check in a transaction.
   FOR UPDATE SKIP LOCKED

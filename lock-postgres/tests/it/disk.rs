@@ -1,13 +1,16 @@
 //! Which commits wait for the disk and for a standby.
 
+use futures_util::future::join_all;
 use lock_core::backend::UNLIMITED;
+use lock_core::backend::force::ForceCondition;
 use lock_core::{
-    AcquireRequest, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Place,
+    AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Place,
 };
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
 use tokio::time::timeout;
 
+use crate::queue::enter;
 use crate::support::*;
 
 /// A server on which a commit that waits for the disk never returns, because it also waits for a
@@ -87,4 +90,69 @@ async fn a_grant_is_unknown_if_its_wait_for_the_standby_is_cancelled() {
     };
     let (error, ()) = tokio::join!(timeout(60 * SECOND, attempts), until(&server, cancel, "t"));
     assert!(error.unwrap().may_have_been_applied());
+}
+
+#[tokio::test]
+async fn a_crash_keeps_a_grant_although_synchronous_commit_is_off() {
+    let settings = ["synchronous_commit=off", "wal_writer_delay=10s"];
+    let mut server = PostgresServer::start_with(&settings);
+    let backend = client_of(&server.url()).await;
+    server.sql("CHECKPOINT");
+    take(&backend, &key("k"), &owner()).await;
+    server.restart();
+    assert_eq!(server.sql("SELECT count(owner) FROM fencelock"), "1");
+}
+
+/// Records the setting with which each grant, renewal and forced release commits.
+pub(crate) const RECORD_COMMITS: &str = "
+    CREATE TABLE commits (setting text, statement text);
+    CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      IF NEW.token > coalesce(OLD.token, 0) OR NEW.owner IS NOT NULL AND NEW.ends <> OLD.ends THEN
+        INSERT INTO commits SELECT current_setting('synchronous_commit'), query
+        FROM pg_stat_activity WHERE pid = pg_backend_pid();
+      END IF;
+      RETURN NULL;
+    END $$;
+    CREATE CONSTRAINT TRIGGER record AFTER INSERT OR UPDATE ON fencelock INITIALLY DEFERRED
+      FOR EACH ROW EXECUTE FUNCTION record()";
+
+#[tokio::test]
+async fn each_grant_and_renewal_raises_synchronous_commit_from_off_and_never_lowers_it() {
+    let (server, _) = server_and_client().await;
+    server.sql(RECORD_COMMITS);
+    for (setting, expected) in [("off", "local"), ("remote_apply", "remote_apply")] {
+        let url = format!("{}?options=-csynchronous_commit%3D{setting}", server.url());
+        let backend = client_of(&url).await;
+        let [me, reader, heir] = [(); 3].map(|()| owner());
+        let [k, shared, queued] = ["k", "shared", "queued"].map(key);
+        let grant = async |request| {
+            let attempt = backend.try_acquire(request).await.unwrap();
+            assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
+        };
+        take(&backend, &k, &me).await;
+        backend.release(&k, &me).await.unwrap();
+        // The lock now counts as uncontended, and gets the shortest statement.
+        take(&backend, &k, &me).await;
+        let batch = Vec::from_iter((0..9).map(|number| key(&format!("k{number}"))));
+        join_all(batch.iter().map(|key| take(&backend, key, &me))).await;
+        renew(&backend, &[&k], &me).await.remove(0).unwrap();
+        grant(AcquireRequest::new(&shared, &reader, TTL).with_at_most(UNLIMITED)).await;
+        grant(AcquireRequest::new(&k, &heir, TTL).with_from(Some(&me))).await;
+
+        take(&backend, &queued, &me).await;
+        let (place, _wakeup) = enter(&backend, &queued, 1).await;
+        backend.release(&queued, &me).await.unwrap();
+        let mut after_wakeup = AcquireRequest::new(&queued, &heir, TTL).with_place(Some(&place));
+        after_wakeup.park_for = Some(MS);
+        grant(after_wakeup).await;
+        let condition = ForceCondition::new().with_label("tester");
+        backend.force_release_if(&queued, &condition).await.unwrap();
+        backend.force_release(&k).await.unwrap().unwrap();
+
+        // Seven statements grant, renew or force. `parking.rs` tests the eighth.
+        let settings = "SELECT string_agg(DISTINCT setting, ' '), count(DISTINCT statement)";
+        let found = server.sql(&format!("{settings} FROM commits"));
+        assert_eq!(found, format!("{expected}|7"));
+        server.sql("DELETE FROM commits; DELETE FROM fencelock");
+    }
 }

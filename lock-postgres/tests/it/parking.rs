@@ -14,6 +14,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 
+use crate::disk::RECORD_COMMITS;
 use crate::queue::enter;
 use crate::support::*;
 
@@ -46,7 +47,13 @@ struct Parked {
 
 impl Parked {
     async fn start() -> Self {
+        Self::start_with("SELECT").await
+    }
+
+    /// Runs the SQL in `set_up` before the waiter connects.
+    async fn start_with(set_up: &str) -> Self {
         let (server, backend) = server_and_client().await;
+        server.sql(set_up);
         server.sql(
             "CREATE FUNCTION pg_advisory_xact_lock_shared(int8) RETURNS void SET lock_timeout = 0
                LANGUAGE sql AS 'SELECT pg_catalog.pg_advisory_xact_lock_shared($1)';
@@ -117,6 +124,17 @@ async fn a_lost_bell_grants_no_held_lock() {
     );
     it.holder.release().await.unwrap();
     assert!(it.waiter.await.unwrap().unwrap().fencing_token() > token);
+}
+
+#[tokio::test]
+async fn a_parked_grant_waits_for_the_disk_although_synchronous_commit_is_off() {
+    let set_up = format!("{RECORD_COMMITS}; ALTER ROLE postgres SET synchronous_commit = off");
+    let it = Parked::start_with(&set_up).await;
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let _guard = it.waiter.await.unwrap().unwrap();
+    let parked = "SELECT setting FROM commits WHERE statement ~ 'WITH waited'";
+    assert_eq!(it.server.sql(parked), "local");
 }
 
 #[tokio::test]
