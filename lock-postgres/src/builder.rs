@@ -29,6 +29,9 @@ use crate::url;
 /// | settings of pools and caches, such as `pgbouncer`, `pipelining` and `statement-cache-capacity` | none |
 /// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
 ///
+/// A URL is also rejected if it repeats `host` or `options`, or if one parameter requires TLS and
+/// another overrides it. Separate several hosts with commas.
+///
 /// By default, a login times out after 15 s per host. After such a timeout, later logins get more
 /// time. Set `connect_timeout` to use a fixed limit instead.
 ///
@@ -42,13 +45,10 @@ use crate::url;
 /// with a host, old and new processes could use different lock tables, and would not exclude each
 /// other.
 ///
-/// If the URL has a host, the backend ignores `PGHOST` silently. It also ignores `PGPORT`,
-/// `PGUSER`, `PGDATABASE` and `PGOPTIONS`, but warns if one of them would select another server,
-/// user, database or schema. The warning says what to add to the URL. It becomes an error if the
-/// URL uses syntax that version 0.1.0 of this crate does not accept.
-///
-/// Warnings go to standard error, unless the feature `tracing` is enabled and the program has
-/// installed a subscriber.
+/// If the URL has a host, the backend ignores `PGHOST`. It rejects the URL if `PGHOSTADDR`,
+/// `PGPORT`, `PGUSER`, `PGDATABASE` or `PGOPTIONS` would make psql use another server, user,
+/// database or schema. The error says what to add to the URL. With `PGSERVICE`, the URL must name
+/// the host, the port, the user, the database and `sslmode`.
 ///
 /// # TLS
 ///

@@ -84,12 +84,11 @@ fn the_command_takes_the_urls_and_variables_of_other_clients() {
             "{url}: {text}"
         );
     }
-    let not_moved = status(
-        "postgres://postgres@127.0.0.1:PORT",
-        &[("PGDATABASE", "shop")],
-    );
-    assert!(not_moved.1.starts_with("held"), "{not_moved:?}");
-    assert_said(not_moved, 0, "add `dbname=shop` to the URL");
+    let with_database = |url| status(url, &[("PGDATABASE", "shop")]);
+    let ambiguous = with_database("postgres://postgres@127.0.0.1:PORT");
+    assert_said(ambiguous, 64, "add `dbname=postgres` to the URL");
+    let corrected = with_database("postgres://postgres@127.0.0.1:PORT?dbname=postgres");
+    assert_said(corrected, 0, "held");
     assert_ne!(status(&server.url(), &[("PGSSLMODE", "require")]).0, 0);
 
     server.sql(&format!(

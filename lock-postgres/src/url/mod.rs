@@ -13,7 +13,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::error::Error as _;
 
-use lock_core::backend::kit::{misplaced_password, warn};
+use lock_core::backend::kit::misplaced_password;
 use lock_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Config;
 
@@ -33,19 +33,14 @@ pub(crate) struct Settings {
 
 /// Reads a URL, or settings such as `host=db user=app`.
 pub(crate) fn parse(url: &str) -> Result<Settings, BackendError> {
-    let (settings, warnings) = read(url, &|name| std::env::var(name).ok()).map_err(|why| {
+    read(url, &|name| std::env::var(name).ok()).map_err(|why| {
         let text = format!("the URL of the database is invalid: {why}");
         BackendError::new(BackendErrorKind::Invalid, text)
-    })?;
-    warnings.iter().for_each(|warning| warn(warning));
-    Ok(settings)
+    })
 }
 
-/// Returns the settings and warnings. An error never quotes a value from the URL.
-fn read(
-    url: &str,
-    variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<(Settings, Vec<String>), String> {
+/// An error never quotes a value that may be secret.
+fn read(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings, String> {
     let mut parts = syntax::split(url, |name| treatment(name, "").is_some())?;
     let names = Vec::from_iter(parts.parameters.iter().map(|(name, _)| name.clone()));
     security::keep_strictest_ssl(&mut parts.parameters);
@@ -54,35 +49,19 @@ fn read(
         values: BTreeMap::new(),
         password: None,
         ignored: Vec::new(),
-        warnings: worked_before(url).then(Vec::new),
     };
     for (name, value) in parts.address {
         reader.read_parameter(&name, value, url)?;
     }
-    let is_named = |name: &str| parts.parameters.iter().any(|(it, _)| it == name);
-    if reader.has("host") && is_named("host") {
-        let cure = "the URL has both a host and a `host=` parameter, and unlike psql this client \
-            tries both hosts: name the host once";
-        reader.conflict(cure.to_owned())?;
-    } else if is_named("port") {
+    pitfalls::reject(&parts.parameters, reader.has("host"))?;
+    if parts.parameters.iter().any(|(name, _)| name == "port") {
         reader.values.remove("port");
     }
-    let mut warnings = pitfalls::find(&parts.parameters);
     for (name, value) in parts.parameters {
         reader.read_parameter(&name, value, url)?;
     }
     reader.read_variables(variable)?;
-    let (settings, conflicts) = reader.finish()?;
-    warnings.extend(conflicts);
-    Ok((settings, warnings))
-}
-
-/// Whether earlier versions of this crate, which pass a URL to tokio-postgres, accept this one.
-fn worked_before(url: &str) -> bool {
-    let modes = ["sslmode=verify-full", "sslmode=verify-ca"].into_iter();
-    let known = modes.fold(url.to_owned(), |url, it| url.replace(it, "sslmode=require"));
-    let has_host = |it: Config| !it.get_hosts().is_empty() || !it.get_hostaddrs().is_empty();
-    known.parse().is_ok_and(has_host)
+    reader.finish()
 }
 
 /// The default user, for a URL without one.
@@ -99,8 +78,6 @@ struct Reader {
     /// The names of ignored parameters. They still take precedence over their environment
     /// variables.
     ignored: Vec<String>,
-    /// `None` unless the URL must keep the meaning that it has in earlier versions.
-    warnings: Option<Vec<String>>,
 }
 
 impl Reader {
@@ -111,16 +88,6 @@ impl Reader {
 
     fn get(&self, name: &str) -> Option<&str> {
         self.values.get(name).map(String::as_str)
-    }
-
-    /// Rejects a setting that cannot have the same meaning as in psql. Only warns if earlier
-    /// versions accept the URL.
-    fn conflict(&mut self, cure: String) -> Result<(), String> {
-        match &mut self.warnings {
-            Some(warnings) => warnings.push(cure),
-            None => return Err(cure),
-        }
-        Ok(())
     }
 
     fn read_parameter(&mut self, name: &str, value: Vec<u8>, url: &str) -> Result<(), String> {
@@ -182,7 +149,7 @@ impl Reader {
         }
         let value = match (name, self.values.remove(name)) {
             ("host" | "hostaddr" | "port", Some(first)) => format!("{first},{value}"),
-            ("options", Some(first)) if self.warnings.is_none() => format!("{first} {value}"),
+            ("options", Some(first)) => format!("{first} {value}"),
             _ => value,
         };
         if !value.is_empty() || name == "schema" {
@@ -191,7 +158,7 @@ impl Reader {
         Ok(())
     }
 
-    fn finish(mut self) -> Result<(Settings, Vec<String>), String> {
+    fn finish(mut self) -> Result<Settings, String> {
         let table = self.table()?;
         if let Some(addresses) = self.values.get("hostaddr").cloned() {
             // TLS needs a name.
@@ -207,13 +174,12 @@ impl Reader {
         if let Some(password) = &self.password {
             config.password(password);
         }
-        let settings = Settings {
+        Ok(Settings {
             config,
             table,
             security: Security::read(&self)?,
             password_file: self.values.remove("passfile").map(PasswordFile),
-        };
-        Ok((settings, self.warnings.unwrap_or_default()))
+        })
     }
 
     /// A `search_path` with one plain name is used as the schema, because poolers drop `options`.

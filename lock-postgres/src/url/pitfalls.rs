@@ -1,42 +1,47 @@
-//! Parameters that psql rejects or interprets differently. Their meaning here cannot change,
-//! because released versions accept them.
+//! Combinations of parameters that have more than one plausible meaning. They select the server,
+//! the table or the encryption, so they are rejected.
 
 use super::Mode;
 use super::parameters::{Treatment, treatment};
 
-/// Returns a warning for each such parameter.
-pub(super) fn find(parameters: &[(String, Vec<u8>)]) -> Vec<String> {
+/// Fails for the first such combination. `has_host` says whether there is a host before the `?`.
+pub(super) fn reject(parameters: &[(String, Vec<u8>)], has_host: bool) -> Result<(), &'static str> {
     let values = |usual_name| {
         let named = parameters
             .iter()
             .filter(move |(name, _)| treatment(name, "") == Some(Treatment::Honour(usual_name)));
         named.map(|(_, value)| value.as_slice())
     };
-    let of_hosts = (values("host").count() > 1).then_some(
-        "`host` is repeated, and unlike psql this client tries the hosts in order: specify `host` \
-         only once",
-    );
+    if values("host").count().saturating_add(has_host.into()) > 1 {
+        return Err(
+            "it has a `host=` parameter after another host: name the hosts in one place, in the \
+             same order and separated by commas, or keep only the one that has the locks",
+        );
+    }
+    // Each `options[name]` is a setting of its own.
+    let options = parameters.iter().filter(|(name, _)| name == "options");
+    if options.count() > 1 {
+        return Err(
+            "`options` is repeated: write it once, and name the schema that has the locks with \
+             `schema=`",
+        );
+    }
     let sslmode = values("sslmode").next_back();
     let ssl = values("ssl").filter_map(Mode::of_ssl).max();
     let strictest = values("sslmode").filter_map(Mode::of_sslmode).max();
     let trusts_system = values("sslrootcert").next_back() == Some(b"system");
-    let of_tls = match sslmode.map_or(ssl, Mode::of_sslmode) {
-        _ if sslmode == Some(b"") => Some("`sslmode` is empty, so TLS is not required"),
+    match sslmode.map_or(ssl, Mode::of_sslmode) {
+        _ if sslmode == Some(b"") => Err("`sslmode` is empty: give it a value, or remove it"),
         Some(Mode::Disable) if trusts_system => {
-            Some("sslmode=disable turns TLS off, despite sslrootcert=system")
+            Err("it turns TLS off, despite sslrootcert=system: remove one of the two")
         }
         Some(mode) if mode < Mode::Require && ssl >= Some(Mode::Require) => {
-            Some("the URL's `sslmode` does not require TLS, despite ssl=true")
+            Err("its `sslmode` does not require TLS, despite ssl=true: remove one of the two")
         }
-        Some(mode) if mode < Mode::Require && strictest >= Some(Mode::Require) => Some(
+        Some(mode) if mode < Mode::Require && strictest >= Some(Mode::Require) => Err(
             "`sslmode` is repeated, and the last one does not require TLS: specify `sslmode` \
              only once",
         ),
-        _ => None,
-    };
-    of_hosts
-        .into_iter()
-        .chain(of_tls)
-        .map(str::to_owned)
-        .collect()
+        _ => Ok(()),
+    }
 }

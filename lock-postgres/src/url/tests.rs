@@ -1,7 +1,7 @@
 use super::*;
 
 /// `variables` has spaces between its `NAME=value`.
-fn read_with(url: &str, variables: &str) -> Result<(Settings, Vec<String>), String> {
+fn read_with(url: &str, variables: &str) -> Result<Settings, String> {
     read(url, &|name| {
         let mut all = variables.split(' ').filter_map(|it| it.split_once('='));
         all.find(|it| it.0 == name).map(|it| it.1.to_owned())
@@ -9,9 +9,7 @@ fn read_with(url: &str, variables: &str) -> Result<(Settings, Vec<String>), Stri
 }
 
 fn settings(url: &str) -> Settings {
-    let (settings, warnings) = read_with(url, "").unwrap();
-    assert_eq!(warnings, [""; 0], "{url}");
-    settings
+    read_with(url, "").unwrap()
 }
 
 fn error(url: &str) -> String {
@@ -47,16 +45,11 @@ fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
         "postgres://app@one:1,two:2/?options=-c%20search_path%3Da&application_name=a+b",
         "postgres://db:1?options=-c%20app.password%3Dx",
         "postgres://db:1?keepalives_retries=3&connect_timeout=4&channel_binding=require",
-        "postgres://?host=one&host=two&port=1&port=2&options=-ca=b&options=-cc=d",
+        "postgres://?host=one&port=1&options=-ca=b",
         r"host=one,two port=1 password='a \'b\' c' load_balance_hosts=random",
     ] {
-        assert_eq!(read_with(url, "").unwrap().0.config, config(url), "{url}");
+        assert_eq!(settings(url).config, config(url), "{url}");
     }
-    let both = "postgres://localhost:1/shop?host=/run";
-    let (settings, warnings) = read_with(both, "").unwrap();
-    assert_eq!(settings.config, config(both));
-    assert!(warnings[0].contains("name the host once"));
-    assert!(error(&format!("{both}&schema=a")).contains("name the host once"));
 }
 
 #[test]
@@ -85,7 +78,7 @@ fn each_way_to_name_a_schema_counts() {
 fn the_url_comes_before_the_variables_in_all_that_concerns_tls() {
     let mode = |query: &str, variables| {
         let read = read_with(&format!("postgres://db?{query}"), variables);
-        read.unwrap().0.security.mode
+        read.unwrap().security.mode
     };
     assert_eq!(mode("", ""), Mode::Prefer);
     assert_eq!(mode("", "PGSSLMODE=require"), Mode::Require);
@@ -111,7 +104,7 @@ fn the_url_comes_before_the_variables_in_all_that_concerns_tls() {
 #[test]
 fn variables_fill_in_a_url_without_a_host() {
     let variables = "PGHOST=db PGPORT=1 PGUSER=app PGDATABASE=shop PGPASSWORD=pw PGOPTIONS=-ca=b";
-    let read = |url| read_with(url, variables).unwrap().0.config;
+    let read = |url| read_with(url, variables).unwrap().config;
     let rest = "host=db user=app password=pw options=-ca=b";
     assert_eq!(
         read("postgres://"),
@@ -128,30 +121,33 @@ fn variables_fill_in_a_url_without_a_host() {
 }
 
 #[test]
-fn no_variable_moves_the_locks_of_a_url_with_a_host() {
-    for (variable, cure) in [
-        ("PGPORT=1", "`port=1`"),
-        ("PGUSER=another", "`user=another`"),
-        ("PGDATABASE=shop", "`dbname=shop`"),
-        ("PGHOSTADDR=::1", "`hostaddr=::1`"),
-        ("PGOPTIONS=-csearch_path=a", "`options=-csearch_path=a`"),
-        ("PGSERVICE=shop", "PGSERVICE is not supported"),
+fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them() {
+    let user = format!("user={}", os_user());
+    for (url, variable, advice, cure) in [
+        ("host=db", "PGPORT=1", "`port=5432`", "port=5432"),
+        ("host=db", "PGUSER=another", &format!("`{user}`"), &user),
+        ("host=db user=a", "PGDATABASE=b", "`dbname=a`", "dbname=a"),
+        ("host=db", "PGHOSTADDR=::1", "`hostaddr=`", "hostaddr=::2"),
+        ("host=db", "PGOPTIONS=-crole=a", "`schema=`", "schema=b"),
+        (
+            "host=db port=1",
+            "PGSERVICE=shop",
+            "`port`, `user`, `dbname` and `sslmode`",
+            "user=a dbname=b sslmode=require",
+        ),
     ] {
-        let (settings, warnings) = read_with("postgres://db", variable).unwrap();
-        assert_eq!(settings.config, config("host=db"));
-        assert!(
-            matches!(&warnings[..], [one] if one.contains(cure)),
-            "{warnings:?}"
-        );
-        let new = read_with("postgres://db?pgbouncer=true", variable);
-        assert!(new.err().unwrap().contains(cure));
+        let error = read_with(url, variable).err().unwrap();
+        let (name, _) = variable.split_once('=').unwrap();
+        assert!(error.contains(advice), "{error}");
+        assert!(error.contains(&format!("unset {name}")), "{error}");
+        assert!(read_with(&format!("{url} {cure}"), variable).is_ok());
     }
+    let error = read_with("postgres://app%3As3cret@db", "PGDATABASE=shop");
+    assert!(!error.err().unwrap().contains("s3cret"));
+    assert!(read_with("postgres://", "PGSERVICE=shop").is_err());
     let same = "PGHOST=other PGPORT=5432 PGUSER=other PGDATABASE=app PGOPTIONS=-cjit=off";
-    let (settings, warnings) = read_with("postgres://app@db", same).unwrap();
-    assert_eq!(
-        (settings.config, warnings),
-        (config("host=db user=app"), vec![])
-    );
+    let settings = read_with("postgres://app@db", same).unwrap();
+    assert_eq!(settings.config, config("host=db user=app"));
 }
 
 #[test]
@@ -207,7 +203,7 @@ fn no_error_of_a_damaged_url_has_its_password() {
         "host=db user='app' password=hunter2 port=1",
     ];
     for url in valid.into_iter().flat_map(lock_testkit::seeded_mutations) {
-        let said = read_with(&url, "").map_or_else(|error| error, |it| it.1.concat());
+        let said = read_with(&url, "").err().unwrap_or_default();
         assert!(!said.contains("hunter2"), "{url:?}: {said}");
     }
 }
@@ -225,14 +221,17 @@ fn a_password_inside_another_value_is_refused() {
 }
 
 #[test]
-fn what_psql_reads_in_another_way_gets_a_warning() {
-    for url in [
-        "host=a host=b",
-        "postgres://db?sslmode=",
-        "postgres://db?sslmode=prefer&ssl=true",
-        "postgres://db?sslmode=disable&sslrootcert=system",
+fn what_psql_reads_in_another_way_is_rejected() {
+    for (url, cure) in [
+        ("host=a host=b", "separated by commas"),
+        ("postgres://localhost/shop?host=/run", "separated by commas"),
+        ("postgres://db?options=-ca=b&options=-cc=d", "`options`"),
+        ("postgres://db?schema=a&options=-ca=b&options=", "`options`"),
+        ("postgres://db?sslmode=", "`sslmode` is empty"),
+        ("postgres://db?sslmode=prefer&ssl=true", "ssl=true"),
+        ("postgres://db?sslmode=disable&sslrootcert=system", "remove"),
     ] {
-        assert_eq!(read_with(url, "").unwrap().1.len(), 1, "{url}");
+        assert!(error(url).contains(cure), "{url}");
     }
 }
 
@@ -265,16 +264,15 @@ fn tls_parameters_in_any_order_never_turn_tls_off_silently() {
             for third in spellings {
                 let all = [first, second, third];
                 let query = all.map(|(parameter, _)| parameter).join("&");
-                let (settings, warnings) =
-                    read_with(&format!("postgres://db?{query}"), "").unwrap();
+                let read = read_with(&format!("postgres://db?{query}"), "");
                 let strictest = first.1.max(second.1).max(third.1);
                 let last = all
                     .iter()
                     .rfind(|(parameter, _)| parameter.contains("mode"));
                 let mode = last.map_or(strictest, |(_, mode)| *mode);
-                assert_eq!(settings.security.mode, mode, "{query}");
                 let is_weakened = mode < Mode::Require && strictest >= Mode::Require;
-                assert_eq!(warnings.len(), usize::from(is_weakened), "{query}");
+                let found = read.ok().map(|settings| settings.security.mode);
+                assert_eq!(found, (!is_weakened).then_some(mode), "{query}");
             }
         }
     }
@@ -282,8 +280,7 @@ fn tls_parameters_in_any_order_never_turn_tls_off_silently() {
         "ssl=false&sslrootcert=system",
         "ssl-ca=system&ssl-mode=DISABLE",
     ] {
-        let (_, warnings) = read_with(&format!("postgres://db?{query}"), "").unwrap();
-        assert_eq!(warnings.len(), 1, "{query}");
+        assert!(error(&format!("postgres://db?{query}")).contains("turns TLS off"));
     }
 }
 

@@ -1,7 +1,8 @@
 //! The `PG*` environment variables, which supply the settings that a URL omits.
 //!
 //! Earlier versions of this crate ignore these variables. So for a URL with a host, no variable may
-//! change where the locks are stored: old and new processes would not exclude each other.
+//! change where the locks are stored: old and new processes would not exclude each other. For
+//! the same reason, an error advises the value that applies without the variable.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ use super::parameters::{Treatment, treatment};
 use super::{Reader, os_user};
 
 /// The variables that do not decide where the locks are, with their parameters.
-const FILLING_IN: [(&str, &str); 19] = [
+const FILLING_IN: [(&str, &str); 18] = [
     ("PGPASSWORD", "password"),
     ("PGPASSFILE", "passfile"),
     ("PGAPPNAME", "application_name"),
@@ -21,7 +22,6 @@ const FILLING_IN: [(&str, &str); 19] = [
     ("PGSSLNEGOTIATION", "sslnegotiation"),
     ("PGCHANNELBINDING", "channel_binding"),
     // These are ignored or rejected, like their parameters.
-    ("PGSERVICE", "service"),
     ("PGREQUIREAUTH", "require_auth"),
     ("PGREQUIREPEER", "requirepeer"),
     ("PGGSSENCMODE", "gssencmode"),
@@ -42,6 +42,10 @@ const MOVING: [(&str, &str); 5] = [
     ("PGOPTIONS", "options"),
 ];
 
+/// The parameters that a URL must have besides its host, so that a service in `PGSERVICE` can
+/// change neither the database nor the TLS mode for psql.
+const OVERRIDING_SERVICE: [&str; 4] = ["port", "user", "dbname", "sslmode"];
+
 /// Where libpq and sqlx look for the socket of a server.
 const SOCKET_FOLDERS: [&str; 3] = ["/var/run/postgresql", "/private/tmp", "/tmp"];
 
@@ -51,6 +55,15 @@ impl Reader {
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<(), String> {
         let variable = |name| variable(name).filter(|value| !value.is_empty());
+        let has_host = self.has("host") || self.has("hostaddr");
+        let is_complete = has_host && OVERRIDING_SERVICE.into_iter().all(|name| self.has(name));
+        if variable("PGSERVICE").is_some() && !is_complete {
+            return Err(
+                "PGSERVICE is not supported: unset PGSERVICE, or let the URL name the host, \
+                 `port`, `user`, `dbname` and `sslmode` with which the locks are stored"
+                    .to_owned(),
+            );
+        }
         for (name, parameter) in FILLING_IN {
             let Some(value) = variable(name).filter(|_| !self.has(parameter)) else {
                 continue;
@@ -58,11 +71,7 @@ impl Reader {
             match treatment(parameter, &value) {
                 Some(Treatment::Honour(parameter)) => self.set(parameter, value.into_bytes())?,
                 Some(Treatment::Refuse(cure)) => {
-                    let cure = format!("{name} is not supported, so unset it: {cure}");
-                    if parameter != "service" {
-                        return Err(cure);
-                    }
-                    self.conflict(cure)?;
+                    return Err(format!("{name} is not supported, so unset it: {cure}"));
                 }
                 _ => {}
             }
@@ -70,19 +79,17 @@ impl Reader {
         if variable("PGREQUIRESSL").is_some_and(|value| value == "1") {
             self.values.entry("sslmode").or_insert("require".to_owned());
         }
-        let has_host = self.has("host") || self.has("hostaddr");
         for (name, parameter) in MOVING {
             let Some(value) = variable(name).filter(|_| !self.has(parameter)) else {
                 continue;
             };
             if !has_host {
                 self.set(parameter, value.into_bytes())?;
-            } else if self.would_move(parameter, &value) {
-                self.conflict(format!(
-                    "{name} does not apply to a URL with a host, because that would change where \
-                     the locks are stored: add `{parameter}={value}` to the URL in all processes, \
-                     or unset {name}"
-                ))?;
+            } else if let Some(setting) = self.contradicted_setting(parameter, &value) {
+                return Err(format!(
+                    "{name} contradicts it, and does not apply to a URL with a host: to keep the \
+                     locks where they are, unset {name} or add {setting} to the URL"
+                ));
             }
         }
         if !has_host {
@@ -97,17 +104,28 @@ impl Reader {
         Ok(())
     }
 
-    /// Whether the locks would be elsewhere with this value than without it.
-    fn would_move(&self, parameter: &str, value: &str) -> bool {
+    /// Describes the setting that applies without a variable, if the locks would be elsewhere with
+    /// its `value`.
+    fn contradicted_setting(&self, parameter: &str, value: &str) -> Option<String> {
         let user = || self.get("user").map_or_else(os_user, str::to_owned);
+        let has_schema = self.has("schema") || self.has("search_path");
+        let selects_schema = value.contains("search_path") || value.contains("role");
         match parameter {
-            "hostaddr" => self.get("host") != Some(value),
-            "port" => value != "5432",
-            "user" | "dbname" => value != user(),
-            _ => {
-                let has_schema = self.has("schema") || self.has("search_path");
-                !has_schema && (value.contains("search_path") || value.contains("role"))
+            "hostaddr" if self.get("host") != Some(value) => {
+                Some("`hostaddr=` with the address of its host".to_owned())
             }
+            "port" if value != "5432" => Some("`port=5432`".to_owned()),
+            "user" if value != user() => Some(format!("`user={}`", user())),
+            // A credentials callback may supply the user, and a name with a colon may contain the
+            // password.
+            "dbname" if value != user() => Some(match self.get("user") {
+                Some(user) if !user.contains(':') => format!("`dbname={user}`"),
+                _ => "`dbname=` with the name of the user".to_owned(),
+            }),
+            "options" if selects_schema && !has_schema => {
+                Some("`schema=` with the schema that is used without it".to_owned())
+            }
+            _ => None,
         }
     }
 
