@@ -28,6 +28,8 @@ pub(crate) struct Database {
 struct State {
     /// `None` until the table was found.
     layout: Option<Layout>,
+    /// Whether the table was once found to be the only one, or to be named by its schema.
+    is_unambiguous: bool,
     texts: HashMap<((&'static str, bool), Layout), Arc<Text>>,
 }
 
@@ -58,6 +60,14 @@ impl Database {
         }
     }
 
+    pub(crate) fn is_unambiguous(&self) -> bool {
+        self.state().is_unambiguous
+    }
+
+    pub(crate) fn note_unambiguous(&self) {
+        self.state().is_unambiguous = true;
+    }
+
     pub(crate) fn text(&self, statement: &'static Statement, layout: Layout) -> Arc<Text> {
         let mut state = self.state();
         let text = state.texts.entry((statement.id(), layout));
@@ -76,7 +86,9 @@ impl Database {
         let rows = self.send(route, Arc::new(request)).await;
         rows.map_err(|failure| {
             if failure.has_code(code::UNDEFINED_TABLE) {
-                self.state().layout = None;
+                let mut state = self.state();
+                state.layout = None;
+                state.is_unambiguous = false;
             } else if failure.has_code(code::UNDEFINED_COLUMN) && layout == Layout::Migrated {
                 self.state().layout = None;
                 let cause = BackendError::from(failure);

@@ -17,7 +17,7 @@ impl Database {
         let mut findings = vec![Finding::passed("connection", format!("{server} responds"))];
         findings.extend(server.diagnose_hosts().await);
         findings.push(server.diagnose_tls());
-        match self.examine().await {
+        match self.examine_unambiguous().await {
             Ok(layout) => findings.extend([
                 Finding::passed("table", "the table fencelock exists"),
                 migration(layout),

@@ -8,18 +8,20 @@
 //!   the server's time in microseconds and three random digits. The waiter listens on `fencelock_`
 //!   and the number in `channel`.
 
+mod choice;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{AbortOnDrop, boxed, warn};
+use lock_core::backend::kit::{AbortOnDrop, boxed};
 use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio::time::{sleep, timeout};
 
+use self::choice::{Choice, choose};
 use crate::connections::Route;
 use crate::database::Database;
 use crate::driver::LOGIN_TIMEOUT;
-use crate::error::{Failure, code, missing_table};
-use crate::row::Row;
+use crate::error::{Failure, code};
 use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
 
 pub(crate) const TABLE: &str = include_str!("sql/table.sql");
@@ -31,35 +33,11 @@ pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The time limit for creating or migrating the table: a login, and half a minute of waiting.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);
 
-/// The advice on how to select a schema.
-const NAMING: &str = "`?schema=` in the URL, or with `with_schema` if sqlx reads the URL";
-
 /// How many rows `sql/clean.sql` deletes at most.
 const CLEANED_AT_ONCE: usize = 1000;
 
 /// The advisory lock of a transaction that creates the table: "fencelck" in ASCII.
 const CREATING: i64 = 0x6665_6e63_656c_636b;
-
-/// A row of `sql/tables.sql`.
-struct Found<'a> {
-    schema: &'a str,
-    is_ours: bool,
-    is_migrated: bool,
-    is_hidden: bool,
-    has_chosen_schema: bool,
-}
-
-impl<'a> Found<'a> {
-    fn read(row: &'a Row) -> Self {
-        Self {
-            schema: row.text(0).unwrap_or_default(),
-            is_ours: row.is_true(1),
-            is_migrated: row.is_true(2),
-            is_hidden: row.is_true(3),
-            has_chosen_schema: row.is_true(4),
-        }
-    }
-}
 
 impl Database {
     /// Opens a connection, and finds the table, which saves the first request a round trip.
@@ -92,63 +70,43 @@ impl Database {
         }
     }
 
+    /// Fails if other clients may find another table. Once this has passed it sends no request, so
+    /// a table that is created later stops no running process.
+    pub(crate) async fn ensure_unambiguous(&self) -> Result<(), BackendError> {
+        if !self.is_unambiguous() {
+            boxed(self.examine_unambiguous()).await?;
+        }
+        Ok(())
+    }
+
     /// Reads the table's current state from the catalog.
     pub(crate) async fn examine(&self) -> Result<Layout, BackendError> {
+        Ok(self.find().await?.layout)
+    }
+
+    /// Like [`examine`](Self::examine), but also fails if other clients may find another table.
+    pub(crate) async fn examine_unambiguous(&self) -> Result<Layout, BackendError> {
+        let choice = self.find().await?;
+        choice.ambiguity.map_or(Ok(choice.layout), Err)
+    }
+
+    async fn find(&self) -> Result<Choice, BackendError> {
         let rows = self.run(Route::Any, &statement::TABLES, Vec::new()).await;
         let rows = rows.map_err(|failure| match BackendError::from(failure) {
             error if error.may_have_been_applied() => BackendError::transient(error.to_string()),
             error => error,
         })?;
-        let layout = self.judge(&rows.iter().map(Found::read).collect::<Vec<_>>());
-        layout.inspect(|layout| self.note_layout(*layout))
-    }
-
-    fn judge(&self, tables: &[Found<'_>]) -> Result<Layout, BackendError> {
-        let is_chosen = self.table.schema().is_some();
-        let others = tables
-            .iter()
-            .filter(|it| !it.is_ours && !it.has_chosen_schema && !is_chosen);
-        let others: Vec<_> = others.map(|it| format!("{:?}", it.schema)).collect();
-        let (has_others, others) = (!others.is_empty(), others.join(" and "));
-        let Some(ours) = tables.iter().find(|table| table.is_ours) else {
-            return Err(match self.table.schema() {
-                Some(schema) => {
-                    missing_table(format!("the schema {schema:?} has no table fencelock"))
-                }
-                None if has_others => BackendError::permanent(format!(
-                    "the table fencelock is in the schema {others}, where the search_path of this \
-                     user does not find it"
-                ))
-                .with_advice(format!(
-                    "grant USAGE on that schema, and name it with {NAMING}. Do not create a second \
-                     table, because each table could grant the same lock"
-                )),
-                None => missing_table("relation \"fencelock\" does not exist"),
-            });
-        };
-        if ours.is_hidden {
-            let text = "row-level security hides the rows of the table fencelock from this user";
-            let advice = "add a policy, or run `ALTER TABLE fencelock DISABLE ROW LEVEL SECURITY`";
-            return Err(BackendError::permanent(text).with_advice(advice));
+        let choice = choose(&rows, self.table.schema())?;
+        if choice.ambiguity.is_none() {
+            self.note_unambiguous();
         }
-        if has_others {
-            warn(&format!(
-                "this client uses the table fencelock in the schema {:?}, but a client that uses \
-                 the table of that name in {others} could hold the same lock at the same time: \
-                 drop the extra tables, or name the right schema with {NAMING}",
-                ours.schema
-            ));
-        }
-        Ok(if ours.is_migrated {
-            Layout::Migrated
-        } else {
-            Layout::Unmigrated
-        })
+        self.note_layout(choice.layout);
+        Ok(choice)
     }
 
     /// Creates a migrated table, unless there is one that processes may use.
     pub(crate) async fn create_table(&self) -> Result<Layout, BackendError> {
-        match self.examine().await {
+        match self.examine_unambiguous().await {
             Err(error) if error.known_cause() == Some(BackendErrorCause::MissingTable) => {}
             found => return found,
         }
@@ -163,26 +121,30 @@ impl Database {
                ) THEN {TABLE}; EXECUTE $migration${MIGRATION}$migration$; END IF;
              END $create$"
         );
-        self.change(&create, "TABLE").await
+        let created = self.change(&create, "TABLE").await;
+        // Another client may have created the table at the same time.
+        let found = self.examine_unambiguous().await;
+        found.or_else(|error| created.and(Err(error)))
     }
 
     pub(crate) async fn migrate(&self) -> Result<(), BackendError> {
         if self.create_table().await? == Layout::Unmigrated {
             self.change(MIGRATION, "MIGRATION").await?;
+            self.examine().await?;
         }
         Ok(())
     }
 
     /// Runs `statement` in the table's schema. `constant` names the SQL that a permission error
     /// recommends.
-    async fn change(&self, statement: &str, constant: &str) -> Result<Layout, BackendError> {
+    async fn change(&self, statement: &str, constant: &str) -> Result<(), BackendError> {
         // Each statement must see what other transactions have committed before it.
         let mut text = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned();
         if let Some(path) = self.table.search_path() {
             text = format!("{text}SELECT set_config('search_path', {path}, true); ");
         }
         let (message, advice) = match self.execute(text + statement).await {
-            Ok(()) => return self.examine().await,
+            Ok(()) => return Ok(()),
             Err(Failure::Refused(server_error))
                 if server_error.code == code::INSUFFICIENT_PRIVILEGE =>
             {
@@ -199,10 +161,6 @@ impl Database {
                 server_error.message,
                 "create the schema, and grant USAGE on it".to_owned(),
             ),
-            // Another client may have created the table at the same time.
-            Err(failure) if constant == "TABLE" => {
-                return self.examine().await.or(Err(failure.into()));
-            }
             Err(failure) => return Err(failure.into()),
         };
         Err(BackendError::permanent(message).with_advice(advice))

@@ -94,11 +94,12 @@ fn the_command_takes_the_urls_and_variables_of_other_clients() {
     server.sql(&format!(
         "CREATE SCHEMA other; SET search_path = other; {TABLE}"
     ));
-    assert_said(
-        status(&server.url(), &[]),
-        0,
-        r#"the table of that name in "other""#,
-    );
+    let tool = |words: &str| said(stage.tool(words.split(' ')), &server.url(), &[]);
+    for words in ["run --key k -- true", "check", "init"] {
+        assert_said(tool(words), 69, r#"name the schema "public""#);
+    }
+    assert_said(tool("status --key k"), 0, "held");
+    assert_eq!(tool("release --force --key k").0, 0);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 -- The tables named fencelock. For each: its schema, whether the statements use it, whether it is
--- migrated, whether row-level security hides all its rows, and whether the client chose one schema.
+-- migrated, whether row-level security hides all its rows, whether the client chose one schema,
+-- whether the `search_path` has one schema, wherever it was set, and whether it is a view.
 SELECT nspname::text, c.oid = to_regclass(:table_name),
   EXISTS (SELECT FROM pg_attribute WHERE attrelid = c.oid AND attname = 'waiters'),
   row_security_active(c.oid) AND NOT EXISTS (
@@ -7,7 +8,7 @@ SELECT nspname::text, c.oid = to_regclass(:table_name),
     WHERE polrelid = c.oid AND polpermissive AND polcmd IN ('*', 'r')
       AND CASE WHEN role = 0 THEN true ELSE pg_has_role(role, 'USAGE') END
   ),
-  :has_chosen_schema
+  :has_chosen_schema, current_setting('search_path') !~ '[,$]', relkind = 'v'
 FROM pg_class AS c JOIN pg_namespace AS n ON n.oid = relnamespace
 WHERE relname = 'fencelock' AND relkind IN ('r', 'p', 'v', 'f')
   AND (relpersistence <> 't' OR c.oid = to_regclass(:table_name))

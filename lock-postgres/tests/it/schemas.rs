@@ -1,6 +1,6 @@
 //! Which table the locks are in.
 
-use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _};
+use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
 
@@ -116,4 +116,47 @@ async fn rows_that_row_level_security_hides_are_an_error_and_not_free() {
     let allowed = client_of(&url).await;
     assert!(allowed.inspect(&k).await.unwrap().is_some());
     round_trip(&allowed).await;
+}
+
+#[tokio::test]
+async fn with_several_tables_a_client_that_names_no_schema_gets_no_lock() {
+    let (server, [web, cron]) = two_users();
+    let (k, me) = (key("k"), owner());
+    take(&client_of(&web).await, &k, &me).await;
+    client_of(&format!("{cron}?schema=cron")).await;
+
+    let backend = PostgresBackend::connect(&web).await.unwrap();
+    let error = attempt(&backend, &key("other"), &me).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent);
+    assert_says(&error, r#"name the schema "web""#);
+    assert_says(&error, r#""cron""#);
+    let shared = lock(&backend).shared().try_acquire().await;
+    assert_says(&shared.unwrap_err(), &error.to_string());
+    assert_says(&backend.migrate().await.unwrap_err(), &error.to_string());
+    assert_check_fails_with(&backend, &error).await;
+
+    assert!(backend.inspect(&k).await.unwrap().is_some());
+    let renewed = renew(&backend, &[&k], &me).await;
+    assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+    assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
+
+    round_trip(&backend.clone().with_schema("web").unwrap()).await;
+    // A view has no locks of its own.
+    server.sql("DROP TABLE cron.fencelock; CREATE VIEW cron.fencelock AS TABLE web.fencelock");
+    round_trip(&backend).await;
+}
+
+#[tokio::test]
+async fn a_search_path_of_one_schema_on_the_server_selects_a_table_but_creates_no_second_one() {
+    let (server, [web, cron]) = two_users();
+    client_of(&web).await;
+    server.sql("ALTER ROLE cron SET search_path = cron");
+    let backend = PostgresBackend::connect(&cron).await.unwrap();
+    let error = backend.migrate().await.unwrap_err();
+    assert_says(&error, "Do not create a second table");
+
+    client_of(&format!("{cron}?schema=cron")).await;
+    round_trip(&backend).await;
+    server.sql("ALTER DATABASE postgres SET search_path = web");
+    round_trip(&client_of(&web).await).await;
 }

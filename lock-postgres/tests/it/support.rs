@@ -4,8 +4,8 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use lock_core::{
-    AcquireRequest, Attempt, BackendError, Busy, DistributedLock, FencingToken, LockBackend,
-    LockKey, Locks, Owner, Ownership, Renew, RenewRequest,
+    AcquireRequest, Attempt, BackendError, Busy, DistributedLock, FencingToken, ForceRelease as _,
+    LockBackend, LockKey, Locks, Owner, Ownership, Renew, RenewRequest,
 };
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::{self, Client, NoTls};
@@ -124,4 +124,13 @@ pub(crate) fn url(user: &str, ports: &[u16]) -> String {
     let hosts = ports.iter().map(|port| format!("127.0.0.1:{port}"));
     let hosts = hosts.collect::<Vec<_>>().join(",");
     format!("postgres://{user}@{hosts}/postgres")
+}
+
+/// Asserts that `fencelock check` reports the error of an attempt.
+pub(crate) async fn assert_check_fails_with(backend: &PostgresBackend, error: &BackendError) {
+    let findings = backend.diagnose(&key("k")).await;
+    let failure = findings.iter().find(|finding| finding.is_failure());
+    let failure = failure.expect("the check passes");
+    assert_eq!(failure.text, error.summary().to_string());
+    assert_eq!(failure.advice.as_deref(), error.advice());
 }
