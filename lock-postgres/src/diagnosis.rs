@@ -5,7 +5,7 @@ use lock_core::backend::force::{Finding, Verdict};
 
 use crate::connections::Route;
 use crate::database::Database;
-use crate::error::unexpected_answer;
+use crate::error::{missing_key, unexpected_answer};
 use crate::statement::{self, Layout};
 
 impl Database {
@@ -17,7 +17,7 @@ impl Database {
         let mut findings = vec![Finding::passed("connection", format!("{server} responds"))];
         findings.extend(server.diagnose_hosts().await);
         findings.push(server.diagnose_tls());
-        match self.examine_unambiguous().await {
+        match self.usable_layout().await {
             Ok(layout) => findings.extend([
                 Finding::passed("table", "the table fencelock exists"),
                 migration(layout),
@@ -33,6 +33,15 @@ impl Database {
         findings.extend(self.diagnose_durability().await);
         findings.extend(self.diagnose_standbys().await);
         findings
+    }
+
+    /// Fails with the error that an attempt would get because of the table.
+    async fn usable_layout(&self) -> Result<Layout, BackendError> {
+        let layout = self.examine_unambiguous().await?;
+        if self.defects().await?.lacks_key {
+            return Err(missing_key());
+        }
+        Ok(layout)
     }
 
     async fn diagnose_access(&self) -> Option<Finding> {

@@ -14,6 +14,8 @@ pub(crate) mod code {
     pub(crate) const INSUFFICIENT_PRIVILEGE: &str = "42501";
     pub(crate) const UNDEFINED_COLUMN: &str = "42703";
     pub(crate) const UNDEFINED_TABLE: &str = "42P01";
+    /// Returned if no unique index matches an `ON CONFLICT` clause.
+    pub(super) const INVALID_COLUMN_REFERENCE: &str = "42P10";
     /// Returned, among other cases, when the `NOTIFY` queue is full.
     pub(crate) const LIMIT_EXCEEDED: &str = "54000";
     /// A lock timeout, a serialization failure and a deadlock.
@@ -126,6 +128,14 @@ pub(crate) fn missing_table(message: impl Into<String>) -> BackendError {
         )
 }
 
+pub(crate) fn missing_key() -> BackendError {
+    BackendError::permanent("the table fencelock has no primary key on its column `key`")
+        .with_advice(
+            "a restore may be running, or may have been interrupted. After it has ended, run \
+             `fencelock init` or `PostgresBackend::migrate` as the table's owner",
+        )
+}
+
 pub(crate) fn unexpected_answer() -> BackendError {
     BackendError::unknown("the server's response does not match the statement")
 }
@@ -145,6 +155,7 @@ impl ServerError {
             .with_cause(is_denied.then_some(BackendErrorCause::Permission));
         let error = match self.code.as_str() {
             code::UNDEFINED_TABLE => missing_table(message),
+            code::INVALID_COLUMN_REFERENCE => missing_key(),
             code::INSUFFICIENT_PRIVILEGE if message.ends_with(" fencelock") => error.with_advice(
                 "the user needs SELECT, INSERT, UPDATE and DELETE on the table fencelock",
             ),

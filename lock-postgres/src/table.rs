@@ -1,4 +1,4 @@
-//! Finding, creating, migrating and cleaning the table.
+//! Finding, creating, repairing, migrating and cleaning the table.
 //!
 //! `docs/formats.md` lists the columns. Two of them are JSON arrays, which are a stored format too:
 //!
@@ -9,6 +9,7 @@
 //!   and the number in `channel`.
 
 mod choice;
+mod repair;
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -24,7 +25,12 @@ use crate::driver::LOGIN_TIMEOUT;
 use crate::error::{Failure, code};
 use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
 
-pub(crate) const TABLE: &str = include_str!("sql/table.sql");
+pub(crate) const TABLE: &str = concat!(
+    "DO $table$ BEGIN\n",
+    include_str!("sql/table.sql"),
+    include_str!("sql/revoke.sql"),
+    "END $table$\n"
+);
 pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
 
 /// The longest delay between two searches for old rows.
@@ -104,11 +110,12 @@ impl Database {
         Ok(choice)
     }
 
-    /// Creates a migrated table, unless there is one that processes may use.
+    /// Creates a migrated table, unless there is one that processes may use. Repairs such a table.
     pub(crate) async fn create_table(&self) -> Result<Layout, BackendError> {
         match self.examine_unambiguous().await {
             Err(error) if error.known_cause() == Some(BackendErrorCause::MissingTable) => {}
-            found => return found,
+            Err(error) => return Err(error),
+            Ok(layout) => return self.repair().await.map(|()| layout),
         }
         // The advisory lock keeps two users with different schemas from creating a table each.
         let create = format!(
@@ -135,9 +142,9 @@ impl Database {
         Ok(())
     }
 
-    /// Runs `statement` in the table's schema. `constant` names the SQL that a permission error
-    /// recommends.
-    async fn change(&self, statement: &str, constant: &str) -> Result<(), BackendError> {
+    /// Runs `statement` in the table's schema. `item` is the constant or the method that a
+    /// permission error recommends.
+    async fn change(&self, statement: &str, item: &str) -> Result<(), BackendError> {
         // Each statement must see what other transactions have committed before it.
         let mut text = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned();
         if let Some(path) = self.table.search_path() {
@@ -148,7 +155,7 @@ impl Database {
             Err(Failure::Refused(server_error))
                 if server_error.code == code::INSUFFICIENT_PRIVILEGE =>
             {
-                let step = format!("`fencelock init` or `PostgresBackend::{constant}`");
+                let step = format!("`fencelock init` or `PostgresBackend::{item}`");
                 (
                     server_error.message,
                     format!(

@@ -3,4 +3,4 @@ CREATE TABLE IF NOT EXISTS fencelock (
   owner bytea,
   ends timestamptz NOT NULL,
   token bigint NOT NULL
-) WITH (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500)
+) WITH (fillfactor = 50, autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 500);

@@ -19,7 +19,7 @@ async fn a_single_attempt_with_a_longer_timeout_survives_a_cold_start() {
     assert!(guard.unwrap().is_held());
 }
 
-/// Supabase needs a schema other than `public`, and a pooler keeps no `search_path`.
+/// A pooler keeps no `search_path`.
 #[tokio::test]
 async fn locks_in_a_named_schema_exclude_each_other_with_and_without_a_pooler() {
     let server = PostgresServer::start();

@@ -1,6 +1,6 @@
 //! The table of the locks, and the permissions of the user.
 
-use lock_core::{BackendErrorKind, Locks};
+use lock_core::{BackendErrorKind, LockBackend as _, Locks, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
 use tokio::task::JoinSet;
@@ -98,4 +98,63 @@ async fn a_missing_right_is_named_by_the_first_attempt() {
         .execute(PostgresBackend::CHECK, &[&key, &token])
         .await;
     assert_eq!(checked.unwrap(), 1);
+}
+
+/// A restore adds the key last. If it is repeated without `--clean`, it loads the rows again.
+#[tokio::test]
+async fn a_table_without_its_primary_key_is_reported_and_repaired() {
+    let (server, backend) = server_and_client().await;
+    let (k, me) = (key("k"), owner());
+    take(&backend, &k, &me).await;
+    server.sql(
+        "ALTER TABLE fencelock DROP CONSTRAINT fencelock_pkey;
+         INSERT INTO fencelock TABLE fencelock;
+         INSERT INTO fencelock VALUES ('k', NULL, now(), 1);
+         CREATE INDEX ON fencelock (key); CREATE UNIQUE INDEX ON fencelock (key) WHERE token = 0;
+         CREATE USER app; GRANT ALL ON fencelock TO app",
+    );
+    let error = attempt(&backend, &key("other"), &me).await.unwrap_err();
+    assert_says(&error, "no primary key");
+    assert_says(&error, "fencelock init");
+    assert_check_fails_with(&backend, &error).await;
+    let app = PostgresBackend::connect(server.url_for("app", "postgres"));
+    assert_says(&app.await.unwrap().migrate().await.unwrap_err(), "owner");
+
+    let other = PostgresBackend::connect(server.url()).await.unwrap();
+    tokio::try_join!(backend.migrate(), other.migrate()).unwrap();
+    round_trip(&backend).await;
+    assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
+}
+
+#[tokio::test]
+async fn the_roles_of_supabases_http_api_lose_their_permissions() {
+    let server = PostgresServer::start();
+    server.sql(
+        "CREATE ROLE anon; CREATE ROLE authenticated; CREATE USER app;
+         ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO anon, authenticated, app",
+    );
+    let grantees = || {
+        server.sql(
+            "SELECT string_agg(DISTINCT grantee::regrole::text, ' ')
+             FROM pg_class, aclexplode(relacl) WHERE relname = 'fencelock' AND grantee <> relowner",
+        )
+    };
+    server.sql(PostgresBackend::TABLE);
+    assert_eq!(grantees(), "app");
+    server.sql("DROP TABLE fencelock");
+    let backend = client_of(&server.url()).await;
+    assert_eq!(grantees(), "app");
+
+    server.sql("GRANT ALL ON fencelock TO anon; GRANT SELECT ON fencelock TO authenticated");
+    let app = client_of(&server.url_for("app", "postgres")).await;
+    app.migrate().await.unwrap();
+    assert_eq!(grantees(), "anon app authenticated");
+    // Replicas start together, while a backup reads the table.
+    let backup = connect(&server.url()).await;
+    let reading = backup.batch_execute("BEGIN; TABLE fencelock");
+    reading.await.unwrap();
+    let other = PostgresBackend::connect(server.url()).await.unwrap();
+    tokio::try_join!(backend.migrate(), other.migrate()).unwrap();
+    assert_eq!(grantees(), "app");
+    round_trip(&app).await;
 }
