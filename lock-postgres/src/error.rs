@@ -18,8 +18,9 @@ pub(crate) mod code {
     pub(super) const INVALID_COLUMN_REFERENCE: &str = "42P10";
     /// Returned, among other cases, when the `NOTIFY` queue is full.
     pub(crate) const LIMIT_EXCEEDED: &str = "54000";
+    pub(super) const LOCK_TIMEOUT: &str = "55P03";
     /// A lock timeout, a serialization failure and a deadlock.
-    pub(super) const CONFLICTS: [&str; 3] = ["55P03", "40001", "40P01"];
+    pub(super) const CONFLICTS: [&str; 3] = [LOCK_TIMEOUT, "40001", "40P01"];
 }
 
 /// Parts of the messages with which PgBouncer rejects a login. It uses one code for all its errors.
@@ -106,6 +107,27 @@ pub(crate) fn row_is_locked() -> BackendError {
             "if this persists, that transaction's commit may be waiting for a synchronous standby \
              that is gone, which `fencelock check` detects",
         )
+}
+
+/// Explains why a renewal that waits for no row has failed, if a restore is a likely cause. The
+/// restore is often the very job that the lock protects.
+pub(crate) fn explain_failed_renewal(failure: Failure) -> BackendError {
+    const SEPARATE: &str = "if a job restores this database or locks its tables, keep the locks \
+        in a database of their own";
+    if failure.has_code(code::LOCK_TIMEOUT) {
+        let text = "another transaction has locked the table fencelock, so no lock can be renewed";
+        return BackendError::transient(text).with_advice(format!(
+            "{SEPARATE}. `pg_restore --clean` also needs `--single-transaction`, so that it \
+             leaves no empty tables if it is stopped"
+        ));
+    }
+    let lacks_key = failure.has_code(code::INVALID_COLUMN_REFERENCE);
+    let error = BackendError::from(failure);
+    if lacks_key || error.known_cause() == Some(BackendErrorCause::MissingTable) {
+        let advice = format!("{SEPARATE}. After a restore, `fencelock init` repairs the table");
+        return error.with_advice(advice);
+    }
+    error
 }
 
 /// How tokio-postgres describes a session that is read-only.

@@ -158,3 +158,30 @@ async fn the_roles_of_supabases_http_api_lose_their_permissions() {
     assert_eq!(grantees(), "app");
     round_trip(&app).await;
 }
+
+#[tokio::test]
+async fn a_renewal_that_a_restore_prevents_names_the_cause() {
+    let (server, backend) = server_and_client().await;
+    let (k, me) = (key("k"), owner());
+    take(&backend, &k, &me).await;
+    let restore = connect(&server.url()).await;
+    let error_after = async |step| {
+        restore.batch_execute(step).await.unwrap();
+        renew(&backend, &[&k], &me).await.remove(0).unwrap_err()
+    };
+    let of_row = error_after("BEGIN; SELECT FROM fencelock FOR UPDATE").await;
+    assert_says(&of_row, "locked the row");
+    let of_table = error_after("LOCK TABLE fencelock").await;
+    assert_eq!(of_table.kind(), BackendErrorKind::Transient);
+    assert_says(&of_table, "locked the table");
+    assert_says(&of_table, "--single-transaction");
+    assert_says(&of_table, "a database of their own");
+    for step in [
+        "ALTER TABLE fencelock DROP CONSTRAINT fencelock_pkey; COMMIT",
+        "DROP TABLE fencelock",
+        // The backend no longer knows the table.
+        "",
+    ] {
+        assert_says(&error_after(step).await, "a database of their own");
+    }
+}
