@@ -3,6 +3,7 @@
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::{BackendError, BackendErrorKind};
 
+use crate::error::DUMP_ADVICE;
 use crate::table::Table;
 use crate::url::Mode;
 
@@ -45,6 +46,7 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
         let error = error.with_prefix("the rows of old locks are not deleted");
         findings.push(finding("rights", Verdict::Warning, error));
     }
+    findings.extend(diagnose_backups(table).await);
     let settings = table
         .query("SHOW GLOBAL VARIABLES".into())
         .await
@@ -57,6 +59,19 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
             .filter_map(|setting| warning(setting, has_log)),
     );
     findings
+}
+
+/// Warns if the database has other tables, because somebody is then likely to dump it.
+async fn diagnose_backups(table: &Table) -> Option<Finding> {
+    let query = format!(
+        "SELECT 1 FROM information_schema.tables \
+         WHERE table_schema = DATABASE() AND table_name <> '{}' LIMIT 1",
+        table.url().table
+    );
+    table.query(query).await.ok()?.rows.first()?;
+    let text = "the database has other tables, and by default a dump of it also locks the table of \
+                the locks, so held locks can expire during a backup";
+    Some(Finding::new("backups", Verdict::Warning, text, DUMP_ADVICE))
 }
 
 fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {

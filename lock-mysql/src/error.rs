@@ -12,6 +12,13 @@ pub(crate) const READ_ONLY: u16 = 1290;
 /// "Value out of range", which our writes cause on purpose on a read-only server.
 const DEMOTED: u16 = 1690;
 
+const LOCKED: &str = "another session has locked the row or table";
+
+/// By default, `mysqldump` locks all tables of its database, which blocks renewals until it ends.
+pub(crate) const DUMP_ADVICE: &str = "if you back up this database with mysqldump or mariadb-dump, \
+    pass `--single-transaction` so that it locks no table, or keep the locks in a database of \
+    their own";
+
 pub(crate) enum Failure {
     /// The server's error code.
     Refused(u16),
@@ -91,7 +98,9 @@ const fn meaning(code: u16) -> (BackendErrorKind, &'static str, &'static str) {
             "the server is read-only",
             "name the primary server in the URL",
         ),
-        1020 | 1205 | 1213 => (Transient, "another session has locked the row or table", ""),
+        // The server has one code for a wait for a row and a wait for a table.
+        1205 => (Transient, LOCKED, DUMP_ADVICE),
+        1020 | 1213 => (Transient, LOCKED, ""),
         _ if is_limit(code) => (
             Transient,
             "too many connections or statements",

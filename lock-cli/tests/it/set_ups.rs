@@ -162,3 +162,20 @@ fn on_etcd() {
         assert_finds(&stage, &url, option, expected);
     }
 }
+
+#[cfg(feature = "mysql")]
+#[test]
+fn on_mysql_beside_tables_that_a_dump_would_lock() {
+    let stage = Stage::new();
+    let server = lock_testkit::server::MysqlServer::start_with(&[]);
+    for (change, expected) in [
+        ("DO 1", ""),
+        ("CREATE TABLE shop.orders (id INT)", "backups:warning"),
+    ] {
+        server.sql(change);
+        let (code, said) = told(stage.tool(["init", "--url", &server.url()]));
+        let has_advice = said.contains("--single-transaction");
+        assert_eq!((code, has_advice), (0, !expected.is_empty()), "{said}");
+        assert_finds(&stage, &server.url(), "", expected);
+    }
+}

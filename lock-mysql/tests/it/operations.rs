@@ -28,9 +28,10 @@ async fn a_backup_costs_no_lock_and_leaves_no_entry() {
         server.sql("DO SLEEP(4); FLUSH TABLES WITH READ LOCK; DO SLEEP(10)");
         server
     });
-    let (other, mut failures) = (locks.lock("other").with_ttl(600 * SECOND), 0);
+    let other = locks.lock("other").with_ttl(600 * SECOND);
+    let mut errors = Vec::new();
     while !backup.is_finished() {
-        failures += u32::from(other.try_acquire().await.is_err());
+        errors.extend(other.try_acquire().await.err());
         sleep(SECOND / 5).await;
     }
     eventually("it is renewed", async || guard.remaining() > 25 * SECOND).await;
@@ -38,7 +39,9 @@ async fn a_backup_costs_no_lock_and_leaves_no_entry() {
         backend.list("", 9).await.unwrap().len() == 1
     })
     .await;
-    assert!(failures > 0 && guard.is_held());
+    assert!(guard.is_held());
+    let names_cure = |error: &LockError| error.to_string().contains("--single-transaction");
+    assert!(errors.iter().any(names_cure), "{errors:?}");
 }
 
 #[tokio::test]
@@ -103,6 +106,8 @@ async fn a_wrong_set_up_gets_advice() {
     for (change, expected) in [
         ("DO 1", "fencelock init"),
         (MysqlBackend::TABLE, ""),
+        ("CREATE TABLE orders (id INT)", "--single-transaction"),
+        ("DROP TABLE orders", ""),
         ("SET GLOBAL sql_safe_updates = 1", ""),
         ("SET GLOBAL sql_select_limit = 1", ""),
         (
