@@ -119,7 +119,8 @@ pub struct PostgresBackend {
 
 impl PostgresBackend {
     /// The statement that creates the lock table, for use in migrations. It is sufficient for
-    /// exclusive locks.
+    /// exclusive locks. It also revokes the permissions of Supabase's roles `anon` and
+    /// `authenticated` on the table, if these roles exist.
     pub const TABLE: &'static str = table::TABLE;
 
     /// The statement that adds shared locks, semaphores and the queue of waiters to the
@@ -265,7 +266,8 @@ impl PostgresBackend {
     ///
     /// You must create the schema first. If no schema is set, and the table exists only in a schema
     /// outside the `search_path`, requests fail with an error that names that schema. If several
-    /// schemas have a lock table, a warning lists them.
+    /// schemas have a lock table when the backend first looks for it, attempts fail until only one
+    /// is left, unless the `search_path` has only one schema.
     ///
     /// # Errors
     ///
@@ -314,15 +316,18 @@ impl PostgresBackend {
         self
     }
 
-    /// Creates the lock table with all columns, if it does not exist. An existing table is not
-    /// changed.
+    /// Creates the lock table with all columns, if it does not exist. An existing table keeps its
+    /// columns, but gets its primary key back if an interrupted restore has left it without one.
+    ///
+    /// If the user owns the table, this also revokes the permissions of the roles `anon` and
+    /// `authenticated`, through which Supabase serves tables over HTTP.
     ///
     /// # Errors
     ///
     /// If the server rejects the statement or does not respond within 45 s. The call also fails if
     /// no schema is set, and the table already exists in a schema outside the `search_path`. It
     /// does not create a second table, because each table could grant the same lock to a different
-    /// holder.
+    /// holder. For the same reason, it fails if no schema is set and there are several tables.
     ///
     /// # Cancel safety
     ///
@@ -345,7 +350,7 @@ impl PostgresBackend {
 
     /// [Creates](Self::create_table) the table, or runs the [migration](Self::MIGRATION) if the
     /// table is not migrated yet. The user needs permission to create or alter the table only if
-    /// the table is missing or not migrated.
+    /// the table is missing, lacks its primary key, or is not migrated.
     ///
     /// Creating the table needs `CREATE` on its schema, which new users lack in `public` from
     /// PostgreSQL 15 on. Only the owner of the table can migrate it.

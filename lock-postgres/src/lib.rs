@@ -30,7 +30,7 @@
 //! | `backend`, `builder`, `contract`, `check` | the public types, the traits of lock-core, and the check in a transaction |
 //! | `locks/` | the lock operations, and their batches |
 //! | `listener` | waking waiters |
-//! | `table` | finding, creating, migrating and cleaning the table |
+//! | `table` | finding, creating, repairing, migrating and cleaning the table |
 //! | `database` | over which connection and in which text a statement is sent |
 //! | `request` | the proof that a reply belongs to its request |
 //! | `connections/` | the connections that the store owns |

@@ -431,6 +431,7 @@ The checks, the stores that have them, and what they find:
               wake-ups or `fencelock list`
   eviction    Redis: the maxmemory-policy can evict locks
   durability  Redis, PostgreSQL, MySQL: a setting allows a crash to lose grants
+  backups     MySQL: the database has other tables, so a dump of it can block renewals
   standby     PostgreSQL: a synchronous standby is not connected
   access      PostgreSQL: PUBLIC, or Supabase's anon or authenticated, can write to the table
   limits      Redis, etcd: the primary is full, or --max-txn-ops is too small
@@ -439,7 +440,7 @@ The checks, the stores that have them, and what they find:
   prefix      etcd: the prefix has slashes inside it, so these locks and those of `etcdctl lock` do
               not exclude each other
   table       PostgreSQL, MySQL, MongoDB: the table is missing or hidden, or the collection is
-              missing or unsafe
+              missing or unsafe. PostgreSQL: it lacks its primary key, or there are several
   migration   PostgreSQL: the table is not migrated
   namespace   Kubernetes: the namespace is missing
   conditions  Object stores: the server ignores the condition of a conditional write
