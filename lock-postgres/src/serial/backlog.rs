@@ -34,6 +34,10 @@ const MAX_CALLS: usize = 128;
 /// The statements that commit a call. The last call is committed by the end of the request.
 const SEPARATOR: [&str; 2] = ["BEGIN", "COMMIT"];
 
+/// A statement waits for its table before its own limit on waits applies. With this in front, a
+/// renewal can report that the table is locked.
+const LIMIT_WAIT_FOR_TABLE: &str = "SELECT set_config('lock_timeout', '50ms', true)";
+
 type Response = Result<Vec<Row>, Failure>;
 type Caller = oneshot::Sender<Response>;
 
@@ -78,9 +82,11 @@ pub(super) struct Backlog {
 /// The part of a request that belongs to one caller.
 struct Sent {
     waiting: Waiting,
-    /// Whether the first statement is the block that prepares the call.
+    /// Whether it has the block that prepares the call.
     prepares: bool,
-    /// The number of statements, including that block and the separator.
+    /// The index of the statement that is the call itself. Only the separator comes after it.
+    call_index: usize,
+    /// The number of statements, including the separator.
     statements: usize,
 }
 
@@ -133,6 +139,9 @@ impl Backlog {
             match &waiting.work {
                 Work::Text(text) => statements.push(text.clone()),
                 Work::Call(call) if call.is_by_name => {
+                    if call.is_renewal {
+                        statements.push(LIMIT_WAIT_FOR_TABLE.to_owned());
+                    }
                     let text = &call.request.text;
                     prepares = !self.prepared.contains(&text.hash) && preparing.insert(text.hash);
                     if prepares {
@@ -145,12 +154,14 @@ impl Backlog {
                     statements.push(request.text.with_arguments(preamble, &request.arguments));
                 }
             }
+            let call_index = statements.len().saturating_sub(1);
             if calls.len() > 0 {
                 statements.extend(SEPARATOR.map(str::to_owned));
             }
             self.in_flight.push_back(Sent {
                 waiting,
                 prepares,
+                call_index,
                 statements: statements.len(),
             });
             request.append(&mut statements);
@@ -184,7 +195,7 @@ impl Backlog {
             && count <= results.len()
             && let Some(part) = sent.pop_front()
         {
-            let rows = results.drain(..count).nth(part.prepares.into());
+            let rows = results.drain(..count).nth(part.call_index);
             let rows = rows.unwrap_or_default();
             let response = match &part.waiting.work {
                 Work::Text(_) => Ok(rows),
@@ -203,8 +214,9 @@ impl Backlog {
         let Some(failure) = failure else {
             return (responses, Health::Usable);
         };
-        let is_in_separator =
-            (sent.front()).is_some_and(|part| results.len() > part.prepares.into());
+        let is_in_separator = sent
+            .front()
+            .is_some_and(|part| results.len() > part.call_index);
         let health = health_after(&failure, is_in_separator);
         responses.extend(self.fail(sent, &failure));
         (responses, health)

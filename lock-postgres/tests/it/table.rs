@@ -161,13 +161,22 @@ async fn the_roles_of_supabases_http_api_lose_their_permissions() {
 
 #[tokio::test]
 async fn a_renewal_that_a_restore_prevents_names_the_cause() {
-    let (server, backend) = server_and_client().await;
-    let (k, me) = (key("k"), owner());
+    let server = PostgresServer::start();
+    assert_renewals_name_the_restore(&server, &server.url()).await;
+    let pooler = lock_testkit::server::PgBouncer::start(&server);
+    assert_renewals_name_the_restore(&server, &pooler.url()).await;
+}
+
+async fn assert_renewals_name_the_restore(server: &PostgresServer, url: &str) {
+    let backend = client_of(url).await;
+    let k = key("k");
+    let me = owner();
     take(&backend, &k, &me).await;
     let restore = connect(&server.url()).await;
     let error_after = async |step| {
         restore.batch_execute(step).await.unwrap();
-        renew(&backend, &[&k], &me).await.remove(0).unwrap_err()
+        let renewed = tokio::time::timeout(30 * SECOND, renew(&backend, &[&k], &me)).await;
+        renewed.expect("no response").remove(0).unwrap_err()
     };
     let of_row = error_after("BEGIN; SELECT FROM fencelock FOR UPDATE").await;
     assert_says(&of_row, "locked the row");
