@@ -28,9 +28,6 @@ use crate::request::foreign_reply;
 use crate::row::Row;
 use crate::statement::{Preamble, tagged};
 
-/// The maximum number of calls in a request. It limits how long a renewal waits.
-const MAX_CALLS: usize = 128;
-
 /// The statements that commit a call. The last call is committed by the end of the request.
 const SEPARATOR: [&str; 2] = ["BEGIN", "COMMIT"];
 
@@ -95,6 +92,10 @@ impl Backlog {
         self.renewals.is_empty() && self.others.is_empty()
     }
 
+    pub(super) fn calls_in_flight(&self) -> usize {
+        self.in_flight.len()
+    }
+
     pub(super) fn push(&mut self, waiting: Waiting) {
         self.queue_for(&waiting).push_back(waiting);
     }
@@ -111,7 +112,7 @@ impl Backlog {
     }
 
     /// Removes the calls of the next request. Renewals go first, and without other calls.
-    fn next_calls(&mut self) -> Vec<Waiting> {
+    fn next_calls(&mut self, limit: usize) -> Vec<Waiting> {
         for queue in [&mut self.renewals, &mut self.others] {
             queue.retain(|waiting| !waiting.caller.is_closed());
         }
@@ -122,15 +123,15 @@ impl Backlog {
         };
         let can_share =
             |waiting: &&Waiting| matches!(&waiting.work, Work::Call(call) if call.is_by_name);
-        let count = queue.iter().take(MAX_CALLS).take_while(can_share).count();
+        let count = queue.iter().take(limit).take_while(can_share).count();
         queue.drain(..count.max(1).min(queue.len())).collect()
     }
 
-    /// Returns the text of the next request, or `None` if all callers have gone. Its reply must be
-    /// passed to [`receive`](Self::receive).
-    pub(super) fn next_request(&mut self) -> Option<String> {
+    /// Returns the text of the next request, with up to `limit` calls, or `None` if all callers
+    /// have gone. Its reply must be passed to [`receive`](Self::receive).
+    pub(super) fn next_request(&mut self, limit: usize) -> Option<String> {
         let preamble = Preamble::LimitWaits;
-        let mut calls = self.next_calls().into_iter();
+        let mut calls = self.next_calls(limit).into_iter();
         let mut preparing = HashSet::new();
         let mut request = Vec::new();
         while let Some(waiting) = calls.next() {

@@ -8,6 +8,7 @@
 //! A task owns the connection, so a request is read to its end although its callers have gone.
 
 mod backlog;
+mod pace;
 mod round_trips;
 
 use std::convert::Infallible;
@@ -21,9 +22,11 @@ use lock_core::backend::BackendError;
 use lock_core::backend::kit::boxed;
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
+use tokio::time::sleep;
 
 use self::backlog::{Backlog, Health, Waiting, Work};
 pub(crate) use self::backlog::{Reply, probe};
+use self::pace::Pace;
 use self::round_trips::RoundTrips;
 use crate::driver::{Call, Connection};
 use crate::error::Failure;
@@ -97,6 +100,7 @@ impl Serial {
 impl Task {
     /// Returns when the connection cannot be used any more.
     async fn serve(&mut self, mut wire: impl Wire) {
+        let mut pace = Pace::new();
         loop {
             tokio::select! {
                 biased;
@@ -107,10 +111,11 @@ impl Task {
             while let Ok(waiting) = self.queue.try_recv() {
                 self.backlog.push(waiting);
             }
-            let Some(text) = self.backlog.next_request() else {
+            let Some(text) = self.backlog.next_request(pace.limit()) else {
                 continue;
             };
-            let reply = self.shared.round_trips.measure(wire.send(&text)).await;
+            let (reply, latency) = self.shared.round_trips.measure(wire.send(&text)).await;
+            let delay = pace.record(self.backlog.calls_in_flight(), latency);
             let (responses, health) = self.backlog.receive(reply);
             // A caller must see the state of the connection as soon as it has its response.
             if health == Health::OutOfStep {
@@ -124,6 +129,9 @@ impl Task {
             }
             if health != Health::Usable {
                 return;
+            }
+            if let Some(delay) = delay {
+                sleep(delay).await;
             }
         }
     }

@@ -24,12 +24,14 @@ impl RoundTrips {
         }))
     }
 
-    pub(super) async fn measure<T>(&self, request: impl Future<Output = T>) -> T {
+    /// Returns the reply and its latency.
+    pub(super) async fn measure<T>(&self, request: impl Future<Output = T>) -> (T, Duration) {
         let sent = Moment::now();
         lock(&self.0).sent = sent;
         let reply = request.await;
-        lock(&self.0).latency = sent.elapsed();
-        reply
+        let latency = sent.elapsed();
+        lock(&self.0).latency = latency;
+        (reply, latency)
     }
 
     /// Whether the connection is not to blame if a caller gives up after `waited`. That is so if

@@ -4,6 +4,7 @@ use super::*;
 use crate::error::ServerError;
 use crate::request::Request;
 use crate::row::Value;
+use crate::serial::pace::MAX_CALLS;
 use crate::statement::{Argument, INSPECT, Layout, TableName};
 
 /// A caller that waits for its response.
@@ -78,7 +79,7 @@ fn respond(backlog: &mut Backlog, reply: Reply) -> Health {
 fn warm_backlog() -> Backlog {
     let mut backlog = Backlog::default();
     let mut client = Client::new(&mut backlog, false);
-    let request = backlog.next_request().unwrap();
+    let request = backlog.next_request(MAX_CALLS).unwrap();
     assert!(request.contains("PREPARE"));
     respond(&mut backlog, reply(&request, usize::MAX, None));
     assert_eq!(client.outcome(), "rows");
@@ -109,11 +110,11 @@ fn only_committed_calls_get_rows_and_only_calls_that_have_not_run_are_sent_again
     ] {
         let mut backlog = warm_backlog();
         let mut clients = [(); 3].map(|()| Client::new(&mut backlog, false));
-        let request = backlog.next_request().unwrap();
+        let request = backlog.next_request(MAX_CALLS).unwrap();
         let actual = respond(&mut backlog, reply(&request, completed, failure));
         let outcomes = clients.each_mut().map(Client::outcome);
         assert_eq!((&*outcomes.join(" "), actual), (expected, health));
-        let next = backlog.next_request().unwrap_or_default();
+        let next = backlog.next_request(MAX_CALLS).unwrap_or_default();
         for (client, outcome) in clients.iter().zip(outcomes) {
             assert_eq!(next.contains(&client.nonce()), outcome == "waits");
         }
@@ -124,7 +125,7 @@ fn only_committed_calls_get_rows_and_only_calls_that_have_not_run_are_sent_again
 fn an_error_after_foreign_rows_does_not_prove_that_a_call_has_not_run() {
     let mut backlog = warm_backlog();
     let mut clients = [(); 3].map(|()| Client::new(&mut backlog, false));
-    let request = backlog.next_request().unwrap();
+    let request = backlog.next_request(MAX_CALLS).unwrap();
     let foreign = request.replace(&clients[0].nonce(), "1");
     let health = respond(&mut backlog, reply(&foreign, 3, Some(error("55P03"))));
     assert_eq!(health, Health::OutOfStep);
@@ -136,7 +137,7 @@ fn a_call_whose_statement_is_missing_is_retried_once() {
     let mut backlog = warm_backlog();
     let mut client = Client::new(&mut backlog, false);
     for (prepares, outcome) in [(false, "waits"), (true, "failed")] {
-        let request = backlog.next_request().unwrap();
+        let request = backlog.next_request(MAX_CALLS).unwrap();
         assert_eq!(request.contains("PREPARE"), prepares);
         let missing = reply(&request, prepares.into(), Some(error("26000")));
         assert_eq!(respond(&mut backlog, missing), Health::Usable);
@@ -155,10 +156,10 @@ fn renewals_go_first_and_alone_and_callers_that_have_gone_are_skipped() {
         (MAX_CALLS, &others[MAX_CALLS - 1]),
         (1, &others[MAX_CALLS]),
     ] {
-        let request = backlog.next_request().unwrap();
+        let request = backlog.next_request(MAX_CALLS).unwrap();
         assert_eq!(request.matches("EXECUTE").count(), calls);
         assert!(request.ends_with(&format!("{})", last.nonce())));
         respond(&mut backlog, reply(&request, usize::MAX, None));
     }
-    assert!(backlog.next_request().is_none());
+    assert!(backlog.next_request(MAX_CALLS).is_none());
 }
