@@ -92,7 +92,6 @@ pub(crate) fn on_postgres(workload: &mut impl Workload) {
     workload.add::<postgres::Raw>();
     workload.add::<Again<postgres::Raw>>();
     workload.add::<ours::OnPostgres>();
-    workload.add::<ours::OnPostgres<true>>();
     workload.add::<postgres::Advisory>();
     workload.add::<postgres::Advisory<true>>();
     workload.add::<postgres::DistributedLock>();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use fencelock::tokio_postgres::{self, NoTls};
 use fencelock::{
     FredBackend, LocalHandoff, LockBackend, LockGuard, Locks, MemoryBackend, PostgresBackend,
     Quorum, RedisBackend, RenewalPolicy,
@@ -179,31 +178,21 @@ impl Client for Lingering {
     }
 }
 
-/// fencelock with `postgres`. `AS_TEXT`: with a client of the application, which gets its
-/// statements as a pooler does.
+/// fencelock with `postgres`.
 #[derive(Clone)]
-pub(crate) struct OnPostgres<const AS_TEXT: bool = false>(Locks);
+pub(crate) struct OnPostgres(Locks);
 
-impl<const AS_TEXT: bool> Client for OnPostgres<AS_TEXT> {
+impl Client for OnPostgres {
     type Held = LockGuard;
 
     fn name() -> String {
-        let client = if AS_TEXT { ", from_client" } else { "" };
-        format!("fencelock (postgres){client}")
+        "fencelock (postgres)".to_owned()
     }
 
     async fn connect(target: &Target) -> Self {
-        let backend = if AS_TEXT {
-            let (client, connection) = tokio_postgres::connect(&target.url, NoTls)
-                .await
-                .expect("a connection");
-            tokio::spawn(connection);
-            PostgresBackend::from_client(Arc::new(client))
-        } else {
-            PostgresBackend::connect(&target.url)
-                .await
-                .expect("a connection")
-        };
+        let backend = PostgresBackend::connect(&target.url)
+            .await
+            .expect("a connection");
         backend.create_table().await.expect("a table");
         Self(locks(backend, target))
     }
