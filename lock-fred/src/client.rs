@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use fred::clients::Client as FredClient;
-use fred::interfaces::{ClientLike, EventInterface, ServerInterface};
+use fred::interfaces::{ClientLike, EventInterface};
 use fred::socket2::TcpKeepalive;
 use fred::types::RespVersion;
 use fred::types::config::{
@@ -21,9 +21,9 @@ use tokio::sync::watch;
 
 use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
+use crate::sentinel_credentials;
 use crate::subscriber::FredSubscriber;
 use crate::tasks::Tasks;
-use crate::{resolver, sentinel_credentials};
 
 /// How many unread messages a connection buffers.
 const MAX_MESSAGES: usize = 128;
@@ -36,10 +36,8 @@ pub(crate) enum Fred {}
 pub(crate) struct Settings {
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<fred::types::config::TlsConnector>,
-    /// The settings of the application's client.
+    /// The `Config` that the application passed in.
     template: Option<Box<Config>>,
-    /// That client, if its resolver and its sentinels are used.
-    lender: Option<FredClient>,
 }
 
 impl Client for Fred {
@@ -70,16 +68,6 @@ impl Client for Fred {
         }
     }
 
-    fn learned_sentinels(settings: &Settings) -> Option<Vec<Address>> {
-        let nodes = settings.lender.as_ref()?.sentinel_nodes()?;
-        Some(
-            nodes
-                .iter()
-                .map(|node| address(&node.host, node.port))
-                .collect(),
-        )
-    }
-
     async fn connect(server: &Endpoint<Settings>) -> Result<FredConnection, Failure> {
         open(server, 1).await
     }
@@ -93,9 +81,8 @@ impl Client for Fred {
     }
 }
 
-/// The servers of the application's client, with all settings of that client.
-pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
-    let config = client.client_config();
+/// The servers of `config`, with all its settings.
+pub(crate) fn deployment(config: Config) -> Deployment<Fred> {
     let nodes = config.server.hosts();
     let nodes = nodes.iter().map(|node| address(&node.host, node.port));
     match &config.server {
@@ -103,10 +90,10 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
             let nodes: Vec<_> = nodes.collect();
             let first = nodes.first().cloned();
             let first = first.unwrap_or_else(|| address("", 0));
-            Deployment::from_cluster(nodes, endpoint(client, first))
+            Deployment::from_cluster(nodes, endpoint(&config, first))
         }
         ServerConfig::Sentinel { service_name, .. } => {
-            let primary = endpoint(client, address(service_name, 0));
+            let primary = endpoint(&config, address(service_name, 0));
             let (username, password) = sentinel_credentials::of(&config);
             let sentinel = Endpoint {
                 username,
@@ -123,30 +110,26 @@ pub(crate) fn deployment(client: &FredClient) -> Deployment<Fred> {
         }
         #[cfg(unix)]
         ServerConfig::Unix { path } => {
-            Deployment::from_endpoint(endpoint(client, Address::Unix(path.clone())))
+            Deployment::from_endpoint(endpoint(&config, Address::Unix(path.clone())))
         }
         ServerConfig::Centralized { server } => {
             let address = address(&server.host, server.port);
-            Deployment::from_endpoint(endpoint(client, address))
+            Deployment::from_endpoint(endpoint(&config, address))
         }
     }
 }
 
-pub(crate) fn address(host: &str, port: u16) -> Address {
+fn address(host: &str, port: u16) -> Address {
     let host = host.trim_start_matches('[').trim_end_matches(']');
     Address::Tcp(host.to_owned(), port)
 }
 
-fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
-    let config = client.client_config();
-    // Nothing verifies that a cluster is the same as the application's. Older versions resolve its
-    // nodes with the system's resolver, and all versions must reach the same cluster.
-    let lender = Some(client.clone()).filter(|client| !client.is_clustered());
+fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
     Endpoint {
         address,
         host_name: None,
         certificate_names: Vec::new(),
-        resolver: lender.as_ref().map_or_else(Resolver::default, resolver::of),
+        resolver: Resolver::default(),
         username: config.username.clone(),
         password: config.password.clone(),
         credentials: None,
@@ -168,8 +151,7 @@ fn endpoint(client: &FredClient, address: Address) -> Endpoint<Settings> {
         library: Settings {
             #[cfg(feature = "tls")]
             certificates: None,
-            template: Some(Box::new(config)),
-            lender,
+            template: Some(Box::new(config.clone())),
         },
     }
 }
@@ -226,8 +208,8 @@ fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
     node
 }
 
-/// The server at the resolved address. The application's client can use TLS even if this crate is
-/// built without it. fred then gets the host name, because we cannot set `tls_server_name`.
+/// The server at the resolved address. The application's `Config` can have TLS even if this crate
+/// is built without it. fred then gets the host name, because we cannot set `tls_server_name`.
 #[cfg(not(feature = "tls"))]
 fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
     let Some(template) = server.library.template.as_deref().filter(|_| server.tls) else {
@@ -273,10 +255,6 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
     // Without a reconnect policy, the client stops when its connection closes, so it never resends
     // anything.
     let client = FredClient::new(config, Some(performance), Some(connection), None);
-    if let Some(lender) = &server.library.lender {
-        // With TLS, fred resolves the host name itself, so it needs the application's resolver.
-        resolver::lend(lender, &client).await;
-    }
     let mut connected = client.reconnect_rx();
     let mut tasks = Tasks::start(&client);
     tokio::select! {
@@ -311,7 +289,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
 }
 
 /// Each command is sent at most once, whatever happens to the connection.
-pub(crate) fn options(response_timeout: Duration) -> Options {
+fn options(response_timeout: Duration) -> Options {
     Options {
         max_attempts: Some(1),
         timeout: Some(response_timeout),

@@ -277,7 +277,7 @@ fn described(kind: FailureKind, error: &Error) -> Failure {
 }
 
 /// Extracts the message from an OS or rustls error, which fred formats with `Debug`.
-pub(crate) fn readable(details: &str) -> String {
+fn readable(details: &str) -> String {
     if let Some((_, variant)) = details.split_once(INVALID_CERTIFICATE) {
         // rustls wraps the errors of its certificate parser.
         let variant = variant.trim_start_matches("Other(OtherError(");

@@ -5,10 +5,9 @@
 //! all libraries. All methods return `impl Future + Send` because the backends' futures must be
 //! `Send`.
 
-use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
 
-use crate::connect::endpoint::{Address, Endpoint};
+use crate::connect::endpoint::Endpoint;
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
@@ -37,12 +36,6 @@ pub trait Client: Send + Sync + 'static {
     /// chosen the name to verify.
     fn can_verify_other_name(_server: &Endpoint<Self::Settings>) -> bool {
         Self::HAS_TLS
-    }
-
-    /// The sentinels that the application's client knows at the moment. `None` if the settings do
-    /// not come from such a client.
-    fn learned_sentinels(_settings: &Self::Settings) -> Option<Vec<Address>> {
-        None
     }
 
     /// Opens a connection for commands. It never reconnects, and never sends a command twice.
@@ -76,22 +69,6 @@ pub trait Connection: Send + Sync + 'static {
         &self,
         commands: &[Vec<&str>],
     ) -> impl Future<Output = Result<Vec<Result<Reply, Failure>>, Failure>> + Send;
-}
-
-/// A connection that the application opened and maintains.
-pub trait ExternalConnection: Send + Sync + 'static {
-    /// Sends one command: its name and its arguments.
-    fn send<'a>(&'a self, command: &'a [&'a str]) -> BoxFuture<'a, Result<Reply, Failure>>;
-}
-
-/// A client that the application has passed in, and that reconnects by itself.
-pub trait ApplicationClient: ExternalConnection {
-    /// Whether the client would send a command immediately instead of queueing it.
-    fn is_connected(&self) -> bool;
-
-    /// The primary that the client is connected to, as its sentinel reported it. `None` without
-    /// Sentinel.
-    fn primary(&self) -> Option<Address>;
 }
 
 /// An open connection for subscriptions. Dropping it closes it.

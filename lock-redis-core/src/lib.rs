@@ -13,7 +13,6 @@
 //! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core retries based on that kind. |
 //! | When is a request retried? | `may_be_repeated` in `topology/repetition.rs` decides. |
 //! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` polls the sentinels, and `votes.rs` counts their votes. |
-//! | Which connection is used if the application passes in its own client? | `topology/application_clients.rs` chooses between the backend's own connection and the application's. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |
 //!
 //! | Module | Job |
@@ -50,9 +49,7 @@ pub use connect::settings::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT,
     DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,
 };
-pub use driver::{
-    ApplicationClient, ChannelKind, Client, Connection, Event, ExternalConnection, Subscriber,
-};
+pub use driver::{ChannelKind, Client, Connection, Event, Subscriber};
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};
 pub use lock_core::backend::kit::{Boxed, CredentialsSource, Resolver, boxed};
 pub use locks::backend::Backend;

@@ -89,7 +89,7 @@ fn to_result(value: Value) -> Result<Reply, Failure> {
         .map_err(|error| failure(&error))
 }
 
-pub(crate) fn to_cmd(command: &[&str]) -> Cmd {
+fn to_cmd(command: &[&str]) -> Cmd {
     // Preallocate, because growing the buffer for each argument shows up in profiles.
     let bytes = command.iter().map(|word| word.len()).sum();
     let mut cmd = Cmd::with_capacity(command.len(), bytes);

@@ -20,9 +20,8 @@ pub const DEFAULT_CONNECTION_WAIT: Duration = Duration::from_secs(1);
 /// on a reply while `lock-core` still waits for it.
 pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default timeout for a reply from a sentinel, and for a reply on the connection of an
-/// application's fred client. The timeout of a lock operation does not apply to these replies.
-/// Setting a response timeout in the builder overrides this default.
+/// The default timeout for a reply from a sentinel. The timeout of a lock operation does not apply
+/// to these replies. Setting a response timeout in the builder overrides this default.
 pub const DEFAULT_PROBE_TIMEOUT: Duration = Duration::from_millis(1900);
 
 /// The default maximum number of concurrent subscriptions of a backend.

@@ -68,10 +68,9 @@ impl Failure {
         self
     }
 
-    /// Records that the client library may have sent the request more than once. The failure then
-    /// describes only the last transmission, and an earlier one may have been applied.
-    #[must_use]
-    pub const fn resent(mut self) -> Self {
+    /// Records that the request was sent more than once. The failure then describes only the last
+    /// transmission, and an earlier one may have been applied.
+    pub(crate) const fn resent(mut self) -> Self {
         self.may_be_resent = true;
         self
     }

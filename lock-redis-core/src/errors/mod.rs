@@ -14,8 +14,8 @@ use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{
-    is_demoted, is_from_cluster, is_no_cluster, is_refusal, is_subscribers_only,
-    kind_if_not_applied, without_script_position,
+    is_demoted, is_from_cluster, is_no_cluster, is_refusal, kind_if_not_applied,
+    without_script_position,
 };
 use crate::reply::Reply;
 
@@ -85,12 +85,6 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         _ if about_credentials => (
             Permanent,
             "the server rejected the credentials: check user and password".to_owned(),
-        ),
-        FailureKind::ServerError if is_subscribers_only(failure.text()) => (
-            Permanent,
-            "the connection is subscribed to Pub/Sub channels, so with RESP2 it cannot run lock \
-             commands: use a separate client for locks, or use RESP3"
-                .to_owned(),
         ),
         // A known rejection happens before a script runs. Any other error may come from the middle
         // of the script.

@@ -113,12 +113,6 @@ pub(crate) fn is_full(text: &str) -> bool {
         || text.starts_with("ERR max concurrent connections")
 }
 
-/// Whether the connection has subscriptions over RESP2, so that the server accepts no other
-/// command.
-pub(crate) fn is_subscribers_only(text: &str) -> bool {
-    text.starts_with("ERR Can't execute '") && text.contains("SUBSCRIBE")
-}
-
 /// Whether only a cluster node returns this error.
 pub(crate) fn is_from_cluster(text: &str) -> bool {
     ["MOVED", "ASK", "CROSSSLOT"].contains(&code(text))

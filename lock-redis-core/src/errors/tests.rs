@@ -32,7 +32,6 @@ fn an_error_is_known_not_applied_only_if_the_server_refused_to_begin() {
         "NOPERM this user has no permissions to run the 'evalsha' command",
         "CROSSSLOT Keys in request don't hash to the same slot",
         "ERR unknown command 'EVALSHA', with args beginning with: 'secret'",
-        "ERR Can't execute 'evalsha': only (P|S)SUBSCRIBE / PING are allowed in this context",
     ];
     let unknown = [
         "ERR Error running script: something",

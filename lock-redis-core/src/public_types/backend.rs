@@ -37,9 +37,8 @@ macro_rules! public_backend {
         /// replica.
         ///
         /// Concurrent attempts and releases are batched into one script call, which increases
-        /// throughput. Batching requires RESP3, a connection that the backend opened itself, and no
-        /// proxy that shards the keys over several servers. In a cluster, the keys need a common
-        /// hash tag.
+        /// throughput. Batching requires RESP3, and no proxy that shards the keys over several
+        /// servers. In a cluster, the keys need a common hash tag.
         ///
         /// # Which failures are retried
         ///

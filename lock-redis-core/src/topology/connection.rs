@@ -170,17 +170,6 @@ impl<C: Client> ManagedConnection<C> {
         self.0.get().await
     }
 
-    pub(super) fn is_open(&self) -> bool {
-        self.0.current().is_some()
-    }
-
-    /// Closes the open connection once its requests have finished.
-    pub(super) fn close(&self) {
-        if let Some(open) = self.0.current() {
-            self.0.discard(&open);
-        }
-    }
-
     /// Sends a command to which any server can reply. The caller sets `is_answered` when another
     /// server has replied. After that, a missing reply does not count against this connection.
     pub(crate) async fn send_optional(

@@ -1,6 +1,5 @@
 //! Where the locks are stored: on a single server, on a primary behind Sentinel, or in a cluster.
 
-pub(crate) mod application_clients;
 mod cluster;
 pub(crate) mod connection;
 mod hosts;
@@ -199,32 +198,6 @@ impl<C: Client> Deployment<C> {
 
     pub(crate) const fn is_cluster(&self) -> bool {
         matches!(self.topology, Topology::Cluster(..))
-    }
-
-    fn sentinels(&self) -> Option<&Sentinels<C>> {
-        match &self.topology {
-            Topology::Server(Server::Sentinels(sentinels)) => Some(sentinels),
-            _ => None,
-        }
-    }
-
-    fn database(&self) -> u32 {
-        match &self.topology {
-            Topology::Server(server) => server.endpoint().database,
-            Topology::Cluster(info) => info.template.database,
-        }
-    }
-
-    /// Whether the current runtime has an open connection to a single server.
-    fn is_connected(&self) -> bool {
-        matches!(self.link().as_deref(), Ok(Link::Server(server)) if server.is_open())
-    }
-
-    /// Closes the current runtime's connection to a single server.
-    fn disconnect(&self) {
-        if let Ok(Link::Server(server)) = self.link().as_deref() {
-            server.close();
-        }
     }
 
     /// Whether pub/sub is available: always on a single server, but in a cluster only over RESP3.

@@ -72,19 +72,6 @@ impl<C: Client> Sentinels<C> {
         join_all(asked).await
     }
 
-    /// Returns the primary that most sentinels last reported, and a signal for the next switch.
-    /// This is for the application's connection, so a tie cannot be broken by connecting.
-    pub(super) async fn named_primary(&self) -> Result<(Address, Switch), Failure> {
-        let patience = self.primary.connect_timeout.mul_f64(0.5);
-        let leaders = self.watcher.last_leaders(patience);
-        let leaders = tokio::time::timeout(self.primary.connection_wait, leaders).await;
-        let (leaders, switch) = leaders.map_err(|_| no_answer())??;
-        match <[Address; 1]>::try_from(leaders) {
-            Ok([primary]) => Ok((primary, switch)),
-            Err(leaders) => Err(disagreement(&leaders)),
-        }
-    }
-
     /// Connects to the primary with the settings in `primary`. Returns its endpoint and a signal
     /// for the next switch. While there is no primary, this retries for as long as a request waits.
     pub(super) async fn connect(

@@ -5,9 +5,7 @@ mod fred {
     pub mod both_clients;
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
-    pub mod external;
-    #[allow(dead_code, reason = "each test target needs a part")]
-    pub mod given;
+    pub mod from_config;
 }
 mod suite;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]

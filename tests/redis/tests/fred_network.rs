@@ -4,8 +4,6 @@
 mod fred {
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
-    #[allow(dead_code, reason = "each test target needs a part")]
-    pub mod given;
 }
 mod network;
 #[allow(dead_code, reason = "each test target needs a part")]
@@ -14,10 +12,3 @@ mod setups;
 mod support;
 
 use fred::client;
-
-mod external {
-    use crate::fred::given::Given;
-    use crate::support::fixture::Networked;
-
-    lock_testkit::backend_tests!(deployment = Networked<Given<false>>, only late_copies);
-}

@@ -4,9 +4,7 @@
 mod redis_rs {
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
-    pub mod external;
-    #[allow(dead_code, reason = "each test target needs a part")]
-    pub mod given;
+    pub mod from_client;
 }
 mod suite;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]

@@ -87,8 +87,7 @@ impl<C: Client> Backend<C> {
     /// Counts a request as pending until the returned value is dropped. Returns `None` if this
     /// backend does not batch.
     pub(super) fn begin_request(&self) -> Option<PendingRequest<'_>> {
-        let has_batches = !self.is_native() && self.deployment().is_some();
-        has_batches.then(|| self.batches.open.begin())
+        (!self.is_native()).then(|| self.batches.open.begin())
     }
 
     /// Adds an attempt to a batch. Returns `None` if it must be sent alone.
@@ -150,11 +149,10 @@ impl<C: Client> Backend<C> {
 
     /// The slot that all keys in the batch of `key` must share. `None` if `key` cannot be batched.
     fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
-        let deployment = self.deployment()?;
         let slot = self.shared_slot(key)?;
         // Without a hash tag, two keys hardly ever have the same slot.
         let has_others = slot == 0 || keys::hash_tag(key.as_str()).is_some();
-        (has_others && deployment.keeps_keys_together()).then_some(slot)
+        (has_others && self.deployment.keeps_keys_together()).then_some(slot)
     }
 
     /// Sends one script call for a batch.

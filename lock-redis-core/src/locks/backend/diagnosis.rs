@@ -21,34 +21,17 @@ const TTL: Duration = Duration::from_secs(10);
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
     pub async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
-        let mut findings = Vec::new();
-        if let Some(clients) = self.application_clients() {
-            if let (false, Ok(marker_prefix)) = (clients.has_route(), self.fence(key)) {
-                // The permission check below reports any error.
-                drop(clients.probe(&marker_prefix).await);
-            }
-            findings.extend(clients.diagnose());
+        let deployment = &self.deployment;
+        if let Err(error) = deployment.connect().await {
+            // The cause may be that the sentinels belong to different deployments.
+            let hosts = deployment.diagnose_hosts().await.into_iter();
+            let mut findings = vec![Finding::not_connected(&error)];
+            findings.extend(hosts.filter(Finding::is_failure));
+            return findings;
         }
-        if let Some(deployment) = self.deployment() {
-            let connected = match self.application_clients() {
-                Some(clients) => boxed(clients.diagnose_login()).await,
-                None => deployment.connect().await.map(|()| None),
-            };
-            let connection = match connected {
-                Ok(Some(warning)) => warning,
-                Ok(None) => Finding::passed("connection", format!("{self} responds")),
-                Err(error) => {
-                    findings.push(Finding::not_connected(&error));
-                    // The cause may be that the sentinels belong to different deployments.
-                    let hosts = deployment.diagnose_hosts().await.into_iter();
-                    findings.extend(hosts.filter(Finding::is_failure));
-                    return findings;
-                }
-            };
-            findings.push(connection);
-            findings.extend(deployment.diagnose_hosts().await);
-            findings.push(deployment.diagnose_tls());
-        }
+        let mut findings = vec![Finding::passed("connection", format!("{self} responds"))];
+        findings.extend(deployment.diagnose_hosts().await);
+        findings.push(deployment.diagnose_tls());
         // Only the first attempt of a backend checks the permissions.
         let unchecked = Self {
             acl_checked: Arc::default(),

@@ -15,15 +15,13 @@ use std::time::Duration;
 
 use lock_core::backend::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
-use crate::connect::settings::DEFAULT_SUBSCRIPTIONS_AT_MOST;
-use crate::driver::{ApplicationClient, Client, ExternalConnection};
+use crate::driver::Client;
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys;
 use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
 use crate::locks::scripts;
 use crate::topology::Deployment;
-use crate::topology::application_clients::ApplicationClients;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
 
@@ -35,13 +33,11 @@ const MAX_COUNTER_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 *
 
 /// A lock backend on Redis or Valkey, over the client library `C`. Clones share their connections.
 pub struct Backend<C: Client> {
-    transport: Transport<C>,
+    deployment: Arc<Deployment<C>>,
     /// `None` if waiters are not woken.
     wakeups: Option<Arc<RedisWakeups<C>>>,
     /// Whether releases publish a message.
     publishes_wakeups: bool,
-    /// Whether the connection may send a request twice.
-    resends: bool,
     survives_restart: bool,
     /// Set if native commands are used instead of scripts.
     native: Option<Arc<Native<C>>>,
@@ -61,31 +57,10 @@ pub struct Backend<C: Client> {
     created: Moment,
 }
 
-enum Transport<C: Client> {
-    Managed(Arc<Deployment<C>>),
-    /// A connection that the application opened and maintains.
-    External(Arc<dyn ExternalConnection>),
-    /// The backend's own connections with the settings of the application's client, or else that
-    /// client's connections.
-    ApplicationClients(Arc<ApplicationClients<C>>),
-}
-
-/// The connections that carry a backend's requests at the moment.
-enum ActiveConnection<'a, C: Client> {
-    Own(&'a Deployment<C>),
-    Application(&'a dyn ExternalConnection),
-}
-
 impl<C: Client> Clone for Backend<C> {
     fn clone(&self) -> Self {
         Self {
-            transport: match &self.transport {
-                Transport::Managed(deployment) => Transport::Managed(Arc::clone(deployment)),
-                Transport::External(connection) => Transport::External(Arc::clone(connection)),
-                Transport::ApplicationClients(clients) => {
-                    Transport::ApplicationClients(Arc::clone(clients))
-                }
-            },
+            deployment: Arc::clone(&self.deployment),
             wakeups: self.wakeups.clone(),
             native: self.native.clone(),
             replicas: self.replicas.clone(),
@@ -101,10 +76,7 @@ impl<C: Client> Clone for Backend<C> {
 /// Prints only the hosts and ports of the servers.
 impl<C: Client> fmt::Display for Backend<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.deployment() {
-            Some(deployment) => write!(f, "{deployment}"),
-            None => f.write_str("a given connection"),
-        }
+        write!(f, "{}", self.deployment)
     }
 }
 
@@ -125,41 +97,15 @@ impl<C: Client> Backend<C> {
             .then(|| RedisWakeups::new(&deployment, max_subscriptions));
         Self {
             wakeups,
-            ..Self::new(Transport::Managed(deployment))
+            ..Self::new(deployment)
         }
     }
 
-    /// Creates a backend that uses the application's connection. Waiters poll instead of being
-    /// woken. `resends` says whether the connection may send a request twice.
-    pub fn external(connection: impl ExternalConnection, resends: bool) -> Self {
+    fn new(deployment: Arc<Deployment<C>>) -> Self {
         Self {
-            resends,
-            ..Self::new(Transport::External(Arc::new(connection)))
-        }
-    }
-
-    /// Creates a backend that opens its own connections to `server`. `server` must have the same
-    /// settings as the application's `clients`, and must not be a cluster.
-    ///
-    /// If the backend's connections turn out to use a different database or user than `clients`,
-    /// the backend sends its requests through `clients` instead.
-    #[must_use]
-    pub fn lent(clients: Vec<Box<dyn ApplicationClient>>, server: Deployment<C>) -> Self {
-        let server = Arc::new(server);
-        Self {
-            wakeups: Some(RedisWakeups::new(&server, DEFAULT_SUBSCRIPTIONS_AT_MOST)),
-            ..Self::new(Transport::ApplicationClients(Arc::new(
-                ApplicationClients::new(clients, server),
-            )))
-        }
-    }
-
-    fn new(transport: Transport<C>) -> Self {
-        Self {
-            transport,
+            deployment,
             wakeups: None,
             publishes_wakeups: true,
-            resends: false,
             survives_restart: false,
             native: None,
             replicas: None,
@@ -174,17 +120,15 @@ impl<C: Client> Backend<C> {
 
     /// Makes each grant wait until `min` replicas have acknowledged it.
     pub(crate) fn with_replicas(mut self, min: u16) -> Self {
-        if let (Transport::Managed(deployment), 1..) = (&self.transport, min) {
-            self.replicas = Some(Arc::new(Replicas::new(min, deployment.separate())));
+        if min > 0 {
+            self.replicas = Some(Arc::new(Replicas::new(min, self.deployment.separate())));
         }
         self
     }
 
     /// Sends native commands instead of scripts.
     pub(crate) fn with_native_commands(mut self) -> Self {
-        if let Transport::Managed(deployment) = &self.transport {
-            self.native = Some(Arc::new(Native::new(Arc::clone(deployment))));
-        }
+        self.native = Some(Arc::new(Native::new(Arc::clone(&self.deployment))));
         self
     }
 
@@ -220,10 +164,7 @@ impl<C: Client> Backend<C> {
 
     /// Connects immediately, to check that connecting works.
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
-        match &self.transport {
-            Transport::Managed(deployment) => deployment.connect().await,
-            Transport::External(_) | Transport::ApplicationClients(_) => Ok(()),
-        }
+        self.deployment.connect().await
     }
 
     pub(crate) const fn is_native(&self) -> bool {
@@ -232,41 +173,20 @@ impl<C: Client> Backend<C> {
 
     /// Returns a backend for each server that stores locks.
     pub(crate) async fn servers(&self) -> Result<Vec<Self>, BackendError> {
-        match &self.transport {
-            Transport::Managed(deployment) if deployment.is_cluster() => {
-                let nodes = deployment.nodes().await?.into_iter().map(Arc::new);
-                Ok(nodes.map(Transport::Managed).map(Self::new).collect())
-            }
-            _ => Ok(vec![self.clone()]),
+        if !self.is_cluster() {
+            return Ok(vec![self.clone()]);
         }
+        let nodes = self.deployment.nodes().await?.into_iter();
+        Ok(nodes.map(Arc::new).map(Self::new).collect())
     }
 
     /// The IP address and port of the open connection, if they identify its server.
     pub(crate) fn peer(&self) -> Option<String> {
-        self.deployment()?.peer().map(|peer| peer.to_string())
-    }
-
-    fn active_connection(&self) -> ActiveConnection<'_, C> {
-        match &self.transport {
-            Transport::Managed(deployment) => ActiveConnection::Own(deployment),
-            Transport::External(connection) => ActiveConnection::Application(&**connection),
-            Transport::ApplicationClients(clients) => clients.own().map_or(
-                ActiveConnection::Application(&**clients),
-                ActiveConnection::Own,
-            ),
-        }
-    }
-
-    /// The backend's own connections, if requests use them.
-    fn deployment(&self) -> Option<&Deployment<C>> {
-        match self.active_connection() {
-            ActiveConnection::Own(deployment) => Some(deployment),
-            ActiveConnection::Application(_) => None,
-        }
+        self.deployment.peer().map(|peer| peer.to_string())
     }
 
     fn is_cluster(&self) -> bool {
-        self.deployment().is_some_and(Deployment::is_cluster)
+        self.deployment.is_cluster()
     }
 }
 
@@ -281,9 +201,7 @@ impl<C: Client> Backend<C> {
             .with_hand_over(true)
             .with_any_ttl(!self.is_native())
             .with_survives_restart(self.survives_restart)
-            .with_resends(self.resends)
-            // lock-core reads this before the application's clients have chosen their route.
-            .with_any_runtime(matches!(self.transport, Transport::Managed(_)))
+            .with_any_runtime(true)
             .with_order(self.is_ordered())
             .with_unqueued_waiters(true)
             .with_shared(self.has_clock())
@@ -301,10 +219,7 @@ impl<C: Client> Backend<C> {
     /// See [`LockBackend::address`](lock_core::LockBackend::address).
     #[must_use]
     pub fn address(&self) -> Option<String> {
-        match &self.transport {
-            Transport::Managed(deployment) => Some(deployment.to_string()),
-            Transport::External(_) | Transport::ApplicationClients(_) => None,
-        }
+        Some(self.deployment.to_string())
     }
 }
 

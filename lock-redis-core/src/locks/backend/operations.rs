@@ -19,7 +19,6 @@ use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
-use crate::topology::application_clients::Probed;
 use crate::wakeups::Parking;
 
 /// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
@@ -30,13 +29,6 @@ use crate::wakeups::Parking;
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
-        // An attempt can take several requests, which must all use the same route.
-        if let Some(clients) = self.without_route()
-            && let Probed::NotWritable(error) =
-                boxed(clients.probe(&self.fence(request.key)?)).await?
-        {
-            return Err(error);
-        }
         if self.can_use_set_nx(&request) && boxed(self.try_set_nx(&request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }

@@ -2,21 +2,17 @@
 
 use std::sync::atomic::Ordering;
 
-use futures_util::future::join_all;
 use lock_core::backend::kit::boxed;
 use lock_core::backend::{AcquireRequest, BackendError};
 
-use super::{ActiveConnection, Backend, Transport};
+use super::Backend;
 use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy};
-use crate::errors::{request_failed, request_to_single_server_failed};
 use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::keys;
 use crate::locks::scripts::Script;
 use crate::reply::Reply;
 use crate::topology::Dispatch;
-use crate::topology::application_clients::ApplicationClients;
-use crate::topology::application_clients::fallback::is_rejected_login;
 use crate::topology::connection::not_sent;
 
 impl<C: Client> Backend<C> {
@@ -46,52 +42,17 @@ impl<C: Client> Backend<C> {
         command.extend(["EVALSHA", &script.sha1, &count]);
         command.extend(keys);
         command.extend(args);
-        let mut reply = self.send(script, keys, &command).await?;
+        let key = keys.first().copied().unwrap_or_default();
+        let mut reply = self.deployment.send_script(key, &command).await?;
         if let Err(refusal) = &reply
             && refusal.is_no_script()
         {
             let is_resent = refusal.may_be_resent();
             command.splice(..2, ["EVAL", &script.source]);
-            reply = after_refusal(is_resent, self.send(script, keys, &command).await)?;
+            let sent = self.deployment.send_script(key, &command).await;
+            reply = after_refusal(is_resent, sent)?;
         }
         Ok(reply.map_err(|failure| failure.about(keys)))
-    }
-
-    async fn send(
-        &self,
-        script: &Script,
-        keys: &[&str],
-        command: &[&str],
-    ) -> Result<Result<Reply, Failure>, BackendError> {
-        if let (Some(clients), Some(marker_prefix)) = (self.without_route(), keys.last()) {
-            // If the server accepts no writes, the application's connection can still inspect and
-            // release a lock.
-            boxed(clients.probe(marker_prefix)).await?;
-        }
-        match self.active_connection() {
-            ActiveConnection::Own(deployment) => {
-                let key = keys.first().copied().unwrap_or_default();
-                match self.application_clients() {
-                    Some(clients) => boxed(clients.send_script(script, key, command)).await,
-                    None => deployment.send_script(key, command).await,
-                }
-            }
-            ActiveConnection::Application(connection) => Ok(connection.send(command).await),
-        }
-    }
-
-    /// The application's client, if the route of its requests is not chosen yet.
-    pub(super) fn without_route(&self) -> Option<&ApplicationClients<C>> {
-        self.application_clients()
-            .filter(|clients| !clients.has_route())
-    }
-
-    /// The application's client, if the backend has its settings.
-    pub(super) fn application_clients(&self) -> Option<&ApplicationClients<C>> {
-        match &self.transport {
-            Transport::ApplicationClients(clients) => Some(clients),
-            _ => None,
-        }
     }
 
     /// Whether a plain `SET` is enough for this attempt: it needs no fencing token, no place in the
@@ -103,7 +64,6 @@ impl<C: Client> Backend<C> {
             && request.at_most == 1
             && self.native.is_none()
             && self.replicas.is_none()
-            && !self.application_clients().is_some_and(ApplicationClients::delays_login)
             // The first attempt checks the user's permissions.
             && self.acl_checked.load(Ordering::Relaxed)
     }
@@ -114,19 +74,12 @@ impl<C: Client> Backend<C> {
         &self,
         request: &AcquireRequest<'_>,
     ) -> Result<bool, BackendError> {
-        let Some(deployment) = self.deployment() else {
-            return Ok(false);
-        };
         self.check_key(request.key)?;
         keys::check_prefix(request.key)?;
         let (key, ttl) = (request.key.as_str(), milliseconds(request.ttl));
         let set = [vec!["SET", key, request.owner.expose(), "NX", "PX", &ttl]];
-        let replies = deployment.send_all(key, &set, Dispatch::Sequential);
-        let reply = match replies.await {
-            // Only a script can fall back to the application's connection.
-            Err(error) if self.application_clients().is_some() && is_rejected_login(&error) => None,
-            replies => replies?.into_iter().next(),
-        };
+        let replies = self.deployment.send_all(key, &set, Dispatch::Sequential);
+        let reply = replies.await?.into_iter().next();
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
 
@@ -135,27 +88,13 @@ impl<C: Client> Backend<C> {
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        match self.active_connection() {
-            ActiveConnection::Own(deployment) => match self.application_clients() {
-                Some(clients) => clients.send_reads(commands).await,
-                None => {
-                    deployment
-                        .send_all("", commands, Dispatch::Independent)
-                        .await
-                }
-            },
-            ActiveConnection::Application(connection) => {
-                Ok(join_all(commands.iter().map(|command| connection.send(command))).await)
-            }
-        }
+        self.deployment
+            .send_all("", commands, Dispatch::Independent)
+            .await
     }
 
     pub(crate) fn request_failed(&self, failure: &Failure) -> BackendError {
-        if self.is_cluster() {
-            request_failed(failure)
-        } else {
-            request_to_single_server_failed(failure)
-        }
+        self.deployment.request_failed(failure)
     }
 }
 
@@ -176,6 +115,7 @@ pub(super) fn after_refusal(
 mod tests {
     use super::*;
     use crate::errors::failure::FailureKind;
+    use crate::errors::request_failed;
 
     #[test]
     fn a_request_may_have_been_applied_if_the_refusal_answered_a_second_copy() {

@@ -26,13 +26,6 @@ impl Script {
         Self { source, sha1 }
     }
 
-    /// Returns this script for `database`, whichever one its connection has selected. `SELECT` in a
-    /// script does not affect the connection. It may be denied, but then the same user cannot move
-    /// the connection either.
-    pub(crate) fn in_database(&self, database: u32) -> Self {
-        Self::new(&[&format!("redis.pcall('SELECT', {database})"), &self.source])
-    }
-
     /// Whether `name`, the first argument of `EVALSHA` or `EVAL`, refers to this script.
     pub(crate) fn is(&self, name: &str) -> bool {
         name == self.sha1 || name == self.source
@@ -101,9 +94,6 @@ scripts! {
 
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "role";
-
-    /// KEYS: the marker of `topology/application_clients.rs`. No arguments.
-    PROBE: "probe";
 
     /// No keys, no arguments.
     EVICTION: "eviction";

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
 use lock_core::backend::BackendErrorCause;
 use tokio::time::timeout;
 
@@ -11,7 +10,6 @@ use crate::connect::endpoint::{Address, Endpoint};
 use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
-use crate::topology::host_names;
 
 /// The minimum time that a sentinel has to accept a connection, whatever the connect timeout is.
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
@@ -22,41 +20,16 @@ pub(super) struct SentinelQuery<C: Client> {
     pub(super) name: String,
 }
 
-/// An open connection to a sentinel.
-pub(super) struct Session<C: Client> {
-    connection: C::Connection,
-    /// Identifies the sentinel, if it may also be known under a learned address.
-    pub(super) id: Option<String>,
-}
-
 impl<C: Client> SentinelQuery<C> {
-    /// The sentinels that the application's client knows under an address that is not configured.
-    pub(super) fn learned(&self) -> Vec<Address> {
-        let first = self.sentinels.first();
-        let learned = first.and_then(|first| C::learned_sentinels(&first.library));
-        let mut learned = learned.unwrap_or_default();
-        learned.retain(|address| self.sentinels.iter().all(|known| known.address != *address));
-        learned
-    }
-
-    /// How to connect to a learned sentinel.
-    pub(super) fn endpoint(&self, address: Address) -> Option<Endpoint<C::Settings>> {
-        Some(Endpoint {
-            certificate_names: host_names(&self.sentinels),
-            ..self.sentinels.first()?.at(address)
-        })
-    }
-
     /// Queries `sentinel` over `connection`, or over a new one. Stores the connection in
     /// `connection` if it works.
     pub(super) async fn ask(
         &self,
         sentinel: &Endpoint<C::Settings>,
-        connection: &mut Option<Session<C>>,
+        connection: &mut Option<C::Connection>,
     ) -> Result<Address, Failure> {
         let ask = async {
-            let mut unidentified = None;
-            let mut open = match connection.take() {
+            let open = match connection.take() {
                 Some(open) => open,
                 None => {
                     let limit = MIN_CONNECT_TIME.max(sentinel.connect_timeout.mul_f64(0.5));
@@ -66,22 +39,14 @@ impl<C: Client> SentinelQuery<C> {
                     let Ok(connected) = timeout(limit, connect::<C>(&patient)).await else {
                         return Ok(None);
                     };
-                    let (connection, reached) = connected?;
-                    unidentified = C::learned_sentinels(&sentinel.library).map(|_| reached.address);
-                    Session {
-                        connection,
-                        id: None,
-                    }
+                    connected?.0
                 }
             };
             let command = ["SENTINEL", "GET-MASTER-ADDR-BY-NAME", &self.name];
-            let id = async { Some(identify(&open.connection, unidentified?).await) };
-            let replies = join(open.connection.send(&command), id);
-            let Ok((reply, id)) = timeout(sentinel.probe_timeout, replies).await else {
+            let Ok(reply) = timeout(sentinel.probe_timeout, open.send(&command)).await else {
                 return Ok(None);
             };
             let reply = reply?;
-            open.id = open.id.or(id);
             *connection = Some(open);
             Ok::<_, Failure>(Some(reply))
         };
@@ -118,14 +83,6 @@ impl<C: Client> SentinelQuery<C> {
         Err(Failure::new(kind, text)
             .with_cause(cause)
             .with_advice(&advice))
-    }
-}
-
-/// Returns the ID of a sentinel, or its resolved address if the user may not ask for the ID.
-async fn identify(connection: &impl Connection, address: Address) -> String {
-    match connection.send(&["SENTINEL", "MYID"]).await {
-        Ok(Reply::Text(id)) => String::from_utf8_lossy(&id).into_owned(),
-        _ => address.to_string(),
     }
 }
 

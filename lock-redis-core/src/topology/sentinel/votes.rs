@@ -1,25 +1,16 @@
 //! Counting the sentinels' votes for the primary.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
-
-/// How many primaries are remembered to recognise a deployment.
-const MAX_PRIMARIES: usize = 16;
 
 /// The last response of each sentinel.
 ///
 /// A sentinel that fails keeps its vote until another one changes its response. So only a failover
 /// moves the client. An outdated sentinel cannot win just because the up-to-date ones have failed.
 pub(super) struct Votes {
-    /// The number of configured sentinels. The learned ones have the later indexes.
-    configured: usize,
-    /// The primaries that the learned sentinels have named, newest first.
-    learned_primaries: VecDeque<Address>,
-    /// The ID of the sentinel at each index. Indexes with the same ID are addresses of one
-    /// sentinel, and share one vote.
-    sentinels: BTreeMap<usize, String>,
+    sentinels: usize,
     /// Keyed by the index of the sentinel. `None` if the query failed. A sentinel whose response is
     /// still pending has no item.
     answers: BTreeMap<usize, Option<Address>>,
@@ -33,13 +24,9 @@ pub(super) struct Votes {
 }
 
 impl Votes {
-    pub(super) fn new(sentinels: usize) -> Self {
+    pub(super) const fn new(sentinels: usize) -> Self {
         Self {
-            configured: sentinels,
-            learned_primaries: VecDeque::new(),
-            sentinels: (0..sentinels)
-                .map(|index| (index, index.to_string()))
-                .collect(),
+            sentinels,
             answers: BTreeMap::new(),
             named: BTreeMap::new(),
             changes: 0,
@@ -50,56 +37,6 @@ impl Votes {
 
     pub(super) const fn period(&self) -> u64 {
         self.period
-    }
-
-    /// Sets the ID of `sentinel`, which names `primary`, and adds the sentinel if it is new.
-    pub(super) fn identify(&mut self, sentinel: usize, id: String, primary: &Address) {
-        if sentinel >= self.configured && !self.learned_primaries.contains(primary) {
-            self.learned_primaries.push_front(primary.clone());
-            self.learned_primaries.truncate(MAX_PRIMARIES);
-        }
-        self.sentinels.insert(sentinel, id);
-    }
-
-    /// Checks the first response of `sentinel` after a failure, such as a broken connection.
-    ///
-    /// If a configured address now names an unknown primary, it may have moved to another
-    /// deployment. New clients follow it, so the learned sentinels lose their votes until they
-    /// agree. A sentinel that names a former primary is only outdated. The ID cannot show a move,
-    /// because it may be the address itself.
-    pub(super) fn detect_move(&mut self, sentinel: usize, primary: &Address) {
-        let before = self.named.get(&sentinel);
-        if sentinel < self.configured
-            && before.is_some_and(|(before, _)| before != primary)
-            && !self.learned_primaries.contains(primary)
-        {
-            self.learned_primaries.clear();
-            for learned in self.sentinels.split_off(&self.configured).into_keys() {
-                self.remove(learned);
-            }
-        }
-    }
-
-    pub(super) fn id(&self, sentinel: usize) -> Option<&String> {
-        self.sentinels.get(&sentinel)
-    }
-
-    pub(super) fn remove(&mut self, sentinel: usize) {
-        self.sentinels.remove(&sentinel);
-        self.answers.remove(&sentinel);
-        self.named.remove(&sentinel);
-    }
-
-    /// Whether `sentinel` has responded since the last change, so that it keeps its vote if it
-    /// fails.
-    pub(super) fn is_up_to_date(&self, sentinel: usize) -> bool {
-        let named = self.named.get(&sentinel);
-        named.is_some_and(|(_, changes)| *changes == self.changes)
-    }
-
-    /// Whether a configured sentinel has ever named a primary.
-    pub(super) fn has_heard_from_configured(&self) -> bool {
-        self.named.range(..self.configured).next().is_some()
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
@@ -136,7 +73,7 @@ impl Votes {
     }
 
     pub(super) fn have_all_failed(&self) -> bool {
-        self.answers.len() == self.sentinels.len() && self.answers.values().all(Option::is_none)
+        self.answers.len() == self.sentinels && self.answers.values().all(Option::is_none)
     }
 
     pub(super) fn last_failure(&self) -> Option<Failure> {
@@ -157,35 +94,18 @@ impl Votes {
         let mut ranking: Vec<_> = self.counts().into_values().collect();
         ranking.sort_unstable();
         let (most, second) = (ranking.pop()?, ranking.pop().unwrap_or_default());
-        let expected = self.pending();
+        let expected = self.sentinels.saturating_sub(self.answers.len());
         (expected == 0 || most > second.saturating_add(expected)).then(|| self.leading())
-    }
-
-    /// The number of sentinels that have no vote, and whose response is pending.
-    fn pending(&self) -> usize {
-        let votes = self.votes();
-        let ids = self.sentinels.iter().filter_map(|(index, id)| {
-            (!self.answers.contains_key(index) && !votes.contains_key(id)).then_some(id)
-        });
-        ids.collect::<BTreeSet<_>>().len()
-    }
-
-    /// The latest vote of each sentinel, by its ID.
-    fn votes(&self) -> BTreeMap<&String, &Address> {
-        let votes = self.answers.iter().filter_map(|(sentinel, answer)| {
-            let (address, changes) = self.named.get(sentinel)?;
-            let recency = (*changes, answer.is_some());
-            let vote = (recency, self.id(*sentinel)?, address);
-            (answer.is_some() || self.is_up_to_date(*sentinel)).then_some(vote)
-        });
-        let oldest_first = votes.collect::<BTreeSet<_>>().into_iter();
-        oldest_first.map(|(_, id, address)| (id, address)).collect()
     }
 
     /// The number of votes for each server.
     fn counts(&self) -> BTreeMap<&Address, usize> {
         let mut counts = BTreeMap::<_, usize>::new();
-        for address in self.votes().into_values() {
+        let votes = self.answers.iter().filter_map(|(sentinel, answer)| {
+            let (address, changes) = self.named.get(sentinel)?;
+            (answer.is_some() || *changes == self.changes).then_some(address)
+        });
+        for address in votes {
             let count = counts.entry(address).or_default();
             *count = count.saturating_add(1);
         }

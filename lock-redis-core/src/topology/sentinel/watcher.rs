@@ -4,13 +4,11 @@
 //! lock-core's thread for connections, so it also works while the application's runtimes are
 //! blocked.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::backend::SharedRuntime;
 use lock_core::backend::kit::boxed;
 use tokio::sync::watch;
@@ -75,21 +73,6 @@ impl<C: Client> Watcher<C> {
     ) -> Result<(Vec<Address>, Switch), Failure> {
         self.start()?;
         self.state.leaders(patience).await
-    }
-
-    /// Like [`leaders`](Self::leaders), but for an open connection, which keeps its primary while
-    /// no sentinel responds.
-    pub(super) async fn last_leaders(
-        &self,
-        patience: Duration,
-    ) -> Result<(Vec<Address>, Switch), Failure> {
-        self.start()?;
-        let mut switch = self.state.leaders.subscribe();
-        let leaders = switch.borrow_and_update().clone();
-        if leaders.is_empty() {
-            return self.state.leaders(patience).await;
-        }
-        Ok((leaders, Switch(switch)))
     }
 
     /// Starts the task if it does not run.
@@ -163,73 +146,14 @@ impl<C: Client> State<C> {
         tokio::select! {
             () = self.leaders.closed() => {}
             _ = join_all(loops) => {}
-            () = boxed(self.poll_learned()) => {}
         }
     }
 
-    /// Polls the sentinels that the application's client learns whenever it connects.
-    async fn poll_learned(&self) {
-        let configured = &self.query.sentinels;
-        if let Some(first) = configured.first() {
-            // The response of a configured sentinel is needed to recognise a stranger.
-            let mut votes = self.votes.subscribe();
-            let heard = votes
-                .wait_for(|votes| votes.have_all_failed() || votes.has_heard_from_configured());
-            drop(tokio::time::timeout(first.probe_timeout, heard).await);
-        }
-        let mut indexes = configured.len()..;
-        let mut polled = BTreeSet::new();
-        let mut loops = FuturesUnordered::new();
-        loop {
-            for address in self.query.learned() {
-                if polled.insert(address.clone())
-                    && let Some(sentinel) = self.query.endpoint(address)
-                    && let Some(index) = indexes.next()
-                {
-                    loops.push(boxed(async move {
-                        self.poll(index, &sentinel).await;
-                        sentinel.address
-                    }));
-                }
-            }
-            tokio::select! {
-                Some(address) = loops.next() => { polled.remove(&address); }
-                () = tokio::time::sleep(PAUSE) => {}
-            }
-        }
-    }
-
-    /// Whether a learned address has an unknown sentinel, which names another primary. It may
-    /// belong to another deployment that reuses the address. If no configured sentinel has ever
-    /// responded, the first sentinel at each address is trusted.
-    fn is_stranger(&self, index: usize, id: Option<&String>, primary: &Address) -> bool {
-        let votes = self.votes.borrow();
-        let is_unknown = match votes.id(index) {
-            Some(known) => Some(known) != id,
-            None => votes.has_heard_from_configured(),
-        };
-        is_unknown && !self.leaders.borrow().contains(primary)
-    }
-
-    /// Returns only for a learned sentinel that fails, has no vote, and is no longer known to the
-    /// application's client.
     async fn poll(&self, index: usize, sentinel: &Endpoint<C::Settings>) {
-        let is_learned = index >= self.query.sentinels.len();
         let (mut connection, mut has_failed) = (None, false);
         loop {
             let (was_connected, period) = (connection.is_some(), self.votes.borrow().period());
             let answer = self.query.ask(sentinel, &mut connection).await;
-            let id = connection.as_ref().and_then(|open| open.id.clone());
-            let answer = match answer {
-                Ok(primary) if is_learned && self.is_stranger(index, id.as_ref(), &primary) => {
-                    Err(no_answer())
-                }
-                answer => answer,
-            };
-            let is_gone = is_learned
-                && answer.is_err()
-                && !self.votes.borrow().is_up_to_date(index)
-                && !self.query.learned().contains(&sentinel.address);
             // A broken connection does not mean that the sentinel is down. Without its vote, a
             // minority could decide until the next query.
             let has_broken = was_connected && connection.is_none();
@@ -244,19 +168,7 @@ impl<C: Client> State<C> {
                     votes.record_recovery();
                 }
                 match answer {
-                    Ok(primary) => {
-                        if has_recovered {
-                            votes.detect_move(index, &primary);
-                        }
-                        if let Some(id) = id {
-                            votes.identify(index, id, &primary);
-                        }
-                        votes.record_answer(index, primary);
-                    }
-                    Err(_) if is_gone => votes.remove(index),
-                    // A learned sentinel counts only after its first response, because its address
-                    // may be unreachable from here.
-                    Err(_) if votes.id(index).is_none() => {}
+                    Ok(primary) => votes.record_answer(index, primary),
                     Err(_) if has_broken => votes.expect_answer(index),
                     Err(failure) => votes.record_failure(index, period, failure),
                 }
@@ -264,9 +176,6 @@ impl<C: Client> State<C> {
                     self.publish(leaders);
                 }
             });
-            if is_gone {
-                return;
-            }
             tokio::time::sleep(pause).await;
         }
     }

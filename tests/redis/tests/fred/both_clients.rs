@@ -5,7 +5,6 @@ use std::sync::Arc;
 use lock_core::Ticket;
 use lock_redis::RedisBackend;
 
-use crate::fred::external::wait_for_wakeup;
 use crate::support::*;
 
 /// As [`connected`], by the other client.
@@ -22,6 +21,17 @@ async fn both_ways(server: &RedisServer) -> [(Locks, Locks); 2] {
     let redis = async || Locks::new(redis(server).await).with_options(lasting());
     let (one, other) = (redis().await, locks(server).await);
     [(one, other), (locks(server).await, redis().await)]
+}
+
+/// Starts to wait for a lock that is held. Returns when only a wake-up can end the wait.
+async fn wait_for_wakeup(server: &RedisServer, lock: DistributedLock) -> Waiting {
+    let before = calls(server, "evalsha");
+    let waiting = start_waiter(lock.with_options(lasting().with_recheck(LASTING)));
+    eventually("it has tried again after it subscribed", async || {
+        calls(server, "evalsha") >= before + 2
+    })
+    .await;
+    waiting
 }
 
 #[tokio::test]

@@ -25,13 +25,9 @@ pub fn configured(rest: &str) -> Vec<String> {
     ]
 }
 
-/// A backend on a client that the application made, and that has not connected.
+/// A backend with the settings that the application has for its own client.
 pub fn external(url: &str) -> Backend {
-    use lock_fred::fred::prelude::{Builder, Config, ReconnectPolicy};
-
-    let mut builder = Builder::from_config(Config::from_url(url).unwrap());
-    builder.set_policy(ReconnectPolicy::new_constant(0, 10));
-    Backend::from_client(builder.build().unwrap()).unwrap()
+    Backend::from_config(lock_fred::fred::prelude::Config::from_url(url).unwrap())
 }
 
 /// The client brings its crypto provider.

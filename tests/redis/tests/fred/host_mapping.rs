@@ -1,10 +1,10 @@
-//! The name for which the certificate of a cluster node is verified, with the application's client.
+//! The name for which the certificate of a cluster node is verified, with a `Config` of fred.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
 use lock_core::Locks;
-use lock_fred::fred::prelude::{Builder, Config, ServerConfig};
+use lock_fred::fred::prelude::{Config, ServerConfig};
 use lock_fred::fred::types::config::{HostMapping, TlsConfig, TlsHostMapping};
 use lock_testkit::server::{Authority, RedisCluster, RedisOptions};
 
@@ -34,8 +34,7 @@ async fn the_host_mapping_of_the_application_wins_over_the_configured_host() {
             }),
             ..Config::default()
         };
-        let client = Builder::from_config(config).build().unwrap();
-        Locks::new(Backend::from_client(client).unwrap())
+        Locks::new(Backend::from_config(config))
     };
     let mapped = locks(TlsHostMapping::Custom(Arc::new(Elsewhere))).lock("k");
     lock_testkit::eventually("the certificate is rejected", async || {

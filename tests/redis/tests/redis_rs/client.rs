@@ -13,7 +13,7 @@ pub fn configured(rest: &str) -> Vec<String> {
     vec![format!("redis://{rest}")]
 }
 
-/// A backend on a client that the application made, and that has not connected.
+/// A backend with the settings that the application has for its own client.
 pub fn external(url: &str) -> Backend {
     Backend::from_client(lock_redis::redis::Client::open(url).unwrap())
 }

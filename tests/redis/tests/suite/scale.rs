@@ -95,7 +95,7 @@ async fn a_hundred_waiters_on_a_hundred_locks_share_two_connections() {
 }
 
 /// `client` waits for each of a hundred locks that `holder` releases after `all_wait` has returned.
-pub async fn a_hundred_waiters_do_not_delay_releases(
+async fn a_hundred_waiters_do_not_delay_releases(
     [holder, client]: [Locks; 2],
     all_wait: impl AsyncFnOnce(),
 ) {
@@ -114,4 +114,20 @@ pub async fn a_hundred_waiters_do_not_delay_releases(
     for released in soon("all are served", waiters.join_all()).await {
         released.unwrap();
     }
+}
+
+/// The guide names this number for a service that has its own client.
+#[tokio::test]
+async fn a_backend_from_the_settings_of_a_client_adds_three_connections() {
+    let server = RedisServer::start();
+    let backend = external(&server.url());
+    assert!(backend.capabilities().any_runtime);
+    let locks = renewed_often(Locks::new(backend));
+    let guard = locks.lock("held").acquire().await.unwrap();
+    server.cli(&["SET", "busy", "another library"]);
+    let _waiting = start_waiter(locks.lock("busy"));
+    eventually("a subscription", async || subscribers(&server, "busy") == 1).await;
+    is_renewed(&guard).await;
+    // The test asks over a fourth one.
+    eventually("three connections", async || connections(&server) == 4).await;
 }

@@ -18,15 +18,9 @@ const SECOND: Duration = Duration::from_secs(1);
 const SILENT: u16 = 0;
 const DOWN: u16 = 9;
 
-/// An in-memory sentinel: the port of the primary that it reports, and its round-trip time. The
-/// second field has the learned sentinels, whose port is their index. The third is a part of its
-/// ID.
+/// An in-memory sentinel: the port of the primary that it reports, and its round-trip time.
 #[derive(Clone, Default)]
-struct Sentinel(
-    Arc<Mutex<(u16, Duration)>>,
-    Arc<Mutex<Vec<Self>>>,
-    Arc<AtomicU32>,
-);
+struct Sentinel(Arc<Mutex<(u16, Duration)>>);
 
 impl Sentinel {
     async fn round_trip(&self) -> Result<u16, Failure> {
@@ -52,23 +46,12 @@ impl Client for Sentinel {
         false
     }
 
-    fn learned_sentinels(settings: &Self) -> Option<Vec<Address>> {
-        let count = settings.1.lock().unwrap().len();
-        let addresses = (0..).map(|port| Address::Tcp("127.0.0.1".to_owned(), port));
-        (count > 0).then(|| addresses.take(count).collect())
-    }
-
     async fn connect(server: &Endpoint<Self>) -> Result<Self, Failure> {
-        let Address::Tcp(_, port) = server.address else {
-            panic!("not TCP");
-        };
-        let learned = server.library.1.lock().unwrap().clone();
-        let sentinel = learned.get(usize::from(port)).unwrap_or(&server.library);
         // TCP, TLS 1.2, and the three commands of fred.
         for _ in 0..6 {
-            sentinel.round_trip().await?;
+            server.library.round_trip().await?;
         }
-        Ok(sentinel.clone())
+        Ok(server.library.clone())
     }
 
     async fn subscriber(
@@ -80,10 +63,7 @@ impl Client for Sentinel {
 }
 
 impl Connection for Sentinel {
-    async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
-        if command == ["SENTINEL", "MYID"] {
-            return Ok(Reply::Text(format!("{:p} {:?}", self.0, self.2).into()));
-        }
+    async fn send(&self, _: &[&str]) -> Result<Reply, Failure> {
         let address = ["h".to_owned(), self.round_trip().await?.to_string()];
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))
     }
@@ -115,20 +95,8 @@ struct Stage {
 
 impl Stage {
     fn start(ports: [u16; 3], distance: Duration) -> Self {
-        Self::with_configured(3, ports, distance)
-    }
-
-    /// Only the first sentinel is configured. The client has learned those at `indexes`.
-    fn with_learned(indexes: &[usize], ports: [u16; 3]) -> Self {
-        let stage = Self::with_configured(1, ports, Duration::ZERO);
-        let learned = indexes.iter().map(|index| stage.sentinels[*index].clone());
-        *stage.sentinels[0].1.lock().unwrap() = learned.collect();
-        stage
-    }
-
-    fn with_configured(count: usize, ports: [u16; 3], distance: Duration) -> Self {
         let sentinels = <[Sentinel; 3]>::default();
-        let endpoints = sentinels[..count].iter().filter_map(|sentinel| {
+        let endpoints = sentinels.iter().filter_map(|sentinel| {
             let settings = Settings {
                 library: sentinel.clone(),
                 ..Settings::default()
@@ -157,16 +125,6 @@ impl Stage {
         for (sentinel, answer) in self.sentinels.iter().zip(answers) {
             *sentinel.0.lock().unwrap() = answer;
         }
-    }
-
-    /// Lets the first address lead to a new sentinel, which reports `port`.
-    async fn replace_first(&self, port: u16) {
-        let first = &self.sentinels[0];
-        first.0.lock().unwrap().0 = DOWN;
-        sleep(SECOND).await;
-        first.2.fetch_add(1, Ordering::Relaxed);
-        first.0.lock().unwrap().0 = port;
-        sleep(SECOND.saturating_mul(5)).await;
     }
 
     /// What a new connection gets.
@@ -288,114 +246,4 @@ async fn there_is_no_new_connection_while_all_sentinels_fail() {
     sleep(SECOND).await;
     let failure = stage.leaders().await.err().unwrap();
     assert!(failure.text().contains("refused"), "{failure:?}");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_sentinel_that_is_configured_and_learned_has_one_vote() {
-    for first in [1, DOWN, SILENT] {
-        let stage = Stage::with_learned(&[0, 1, 2], [1; 3]);
-        sleep(SECOND).await;
-        stage.set([first, 1, 1], Duration::ZERO);
-        sleep(3 * SECOND).await;
-        stage.set([first, 2, 2], Duration::ZERO);
-        sleep(SECOND).await;
-        assert_eq!(stage.leaders().await.unwrap().0, [server(2)], "{first}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn unreachable_learned_sentinels_delay_nothing() {
-    let stage = Stage::with_learned(&[1, 2], [1, SILENT, SILENT]);
-    let (_, switch) = timeout(SECOND, stage.leaders()).await.unwrap().unwrap();
-    stage.set([2, SILENT, SILENT], Duration::ZERO);
-    timeout(SECOND, switch.happened()).await.unwrap();
-}
-
-#[tokio::test(start_paused = true)]
-async fn other_sentinels_at_learned_addresses_do_not_move_the_client() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    let (_, switch) = stage.leaders().await.unwrap();
-    sleep(SECOND).await;
-    let others = Stage::start([2; 3], Duration::ZERO);
-    *stage.sentinels[0].1.lock().unwrap() = others.sentinels[..2].to_vec();
-    stage.set([1, DOWN, DOWN], Duration::ZERO);
-    sleep(60 * SECOND).await;
-    assert!(!switch.has_happened());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_dead_sentinel_that_the_client_has_forgotten_is_removed_after_a_failover() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    sleep(SECOND).await;
-    stage.set([2, 2, DOWN], Duration::ZERO);
-    sleep(SECOND).await;
-    let is_known = || stage.watcher.state.votes.borrow().id(2).is_some();
-    assert!(is_known());
-    stage.set([2, 2, SILENT], Duration::ZERO);
-    sleep(SECOND).await;
-    stage.sentinels[0].1.lock().unwrap().pop();
-    sleep(10 * SECOND).await;
-    assert!(!is_known());
-}
-
-#[tokio::test(start_paused = true)]
-async fn learned_sentinels_that_never_agreed_count_only_if_no_configured_one_has_responded() {
-    for (first, leader) in [(1, 1), (DOWN, 2), (SILENT, 2)] {
-        let stage = Stage::with_learned(&[1, 2], [first, 2, 2]);
-        // The learned sentinels are faster.
-        stage.sentinels[0].0.lock().unwrap().1 = SECOND / 100;
-        sleep(4 * SECOND).await;
-        let (leaders, switch) = stage.leaders().await.unwrap();
-        assert_eq!(leaders, [server(leader)], "{first}");
-        stage.set([DOWN, 2, 2], Duration::ZERO);
-        sleep(10 * SECOND).await;
-        assert!(!switch.has_happened(), "{first}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn the_client_follows_a_configured_address_to_another_deployment_and_back() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    sleep(SECOND).await;
-    for port in [2, 1] {
-        stage.replace_first(port).await;
-        assert_eq!(stage.leaders().await.unwrap().0, [server(port)]);
-    }
-    // The learned sentinels vote again.
-    stage.set([DOWN, 3, 3], Duration::ZERO);
-    sleep(SECOND).await;
-    assert_eq!(stage.leaders().await.unwrap().0, [server(3)]);
-}
-
-/// If `SENTINEL MYID` is denied, the address is the ID, and stays the same.
-#[tokio::test(start_paused = true)]
-async fn the_client_follows_a_configured_address_that_keeps_its_id() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    for first in [1, DOWN, 2] {
-        stage.set([first, 1, 1], Duration::ZERO);
-        sleep(5 * SECOND).await;
-    }
-    assert_eq!(stage.leaders().await.unwrap().0, [server(2)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_failover_that_the_configured_sentinel_reports_first_removes_no_learned_one() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    sleep(SECOND).await;
-    stage.set([2, 1, 1], Duration::ZERO);
-    sleep(SECOND).await;
-    stage.set([DOWN, 3, 3], Duration::ZERO);
-    sleep(SECOND).await;
-    assert_eq!(stage.leaders().await.unwrap().0, [server(3)]);
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_new_configured_sentinel_that_names_a_former_primary_is_outvoted() {
-    let stage = Stage::with_learned(&[1, 2], [1; 3]);
-    sleep(SECOND).await;
-    stage.set([DOWN, 2, 2], Duration::ZERO);
-    sleep(SECOND).await;
-    let (_, switch) = stage.leaders().await.unwrap();
-    stage.replace_first(1).await;
-    assert!(!switch.has_happened());
 }
