@@ -140,6 +140,7 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
             Protocol::Resp2
         },
         may_fall_back: false,
+        allow_eviction: false,
         tls: config.uses_tls(),
         tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,

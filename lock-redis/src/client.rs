@@ -136,6 +136,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
             _ => Protocol::Resp2,
         },
         may_fall_back: false,
+        allow_eviction: false,
         tls,
         tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,

@@ -43,6 +43,8 @@ pub struct Endpoint<S> {
     pub protocol: Protocol,
     /// Whether to try RESP2 if the server rejects RESP3.
     pub may_fall_back: bool,
+    /// Whether the URL accepts a server that may evict locks.
+    pub allow_eviction: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
     /// The certificate files in the URL. `None` without TLS, and for the application's client.

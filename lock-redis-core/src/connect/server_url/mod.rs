@@ -137,6 +137,15 @@ pub(crate) fn parse<S: Clone>(
             ));
         }
     };
+    let allow_eviction = match parameters.allow_eviction.as_deref() {
+        None | Some("false") => false,
+        Some("true") => true,
+        Some(_) => {
+            return Err(invalid_url(
+                "`allow_eviction` must be `true` or `false`: write redis://host?allow_eviction=true",
+            ));
+        }
+    };
     if parameters.password.is_some() && settings.credentials.is_some() {
         return Err(invalid_url(
             "it has a password, although a credentials callback provides one for each connection: \
@@ -163,6 +172,7 @@ pub(crate) fn parse<S: Clone>(
             .map_err(|_| invalid_url("the database must be a number: write redis://host:6379/1"))?,
         protocol,
         may_fall_back,
+        allow_eviction,
         tls,
         tls_files: tls.then(|| Arc::new(parameters.tls_files.into_files())),
         connect_timeout: settings.connect_timeout,
@@ -267,6 +277,7 @@ struct Parameters {
     password: Option<String>,
     database: Option<String>,
     protocol: Option<String>,
+    allow_eviction: Option<String>,
     /// The name under which the sentinels monitor the primary.
     primary: Option<String>,
     sentinel_username: Option<String>,
@@ -331,6 +342,7 @@ impl Parameters {
                 "user" | "username" => (&mut self.username, "user"),
                 "pass" | "password" => (&mut self.password, "password"),
                 "protocol" => (&mut self.protocol, "protocol"),
+                "alloweviction" => (&mut self.allow_eviction, "parameter `allow_eviction`"),
                 "node" | "addr" if value.contains('=') => return Err(invalid_url(SETTING_AS_HOST)),
                 "node" | "addr" => {
                     self.hosts.extend(value.split(',').map(str::to_owned));

@@ -74,6 +74,13 @@ fn a_url_names_server_credentials_and_protocol() {
 }
 
 #[test]
+fn eviction_is_allowed_only_by_name() {
+    assert!(server("redis://h?allow_eviction=true").allow_eviction);
+    assert!(!server("redis://h?allow_eviction=false").allow_eviction);
+    assert!(!server("redis://h").allow_eviction);
+}
+
+#[test]
 fn a_cluster_has_several_hosts_in_one_url() {
     for url in [
         "redis-cluster://u:p@a:1,b,[::1]:3",
@@ -185,6 +192,7 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
         ("redis://secret@h?user=v", "values for the user"),
         ("redis://:secret@h?pass=secret2", "values for the password"),
         ("redis://:secret@h?protocol=4", "protocol"),
+        ("redis://h?allow_eviction=secret", "`true` or `false`"),
         ("rediss://:secret@h/#insecure", "cacert=FILE"),
         ("rediss-sentinel://h?masterName=m#insecure", "cacert=FILE"),
         ("rediss://:secret@h/#other", "`#`"),
