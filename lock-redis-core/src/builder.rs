@@ -22,6 +22,8 @@ pub struct Builder<C: Client> {
     pub native: bool,
     /// Whether the server's data survives a restart.
     pub survives_restart: bool,
+    /// Whether to take locks on a server that may evict them.
+    pub allows_eviction: bool,
 }
 
 /// The URLs of the servers.
@@ -76,6 +78,7 @@ impl<C: Client> Builder<C> {
             min_replicas: 0,
             native: false,
             survives_restart: false,
+            allows_eviction: false,
         }
     }
 
@@ -83,14 +86,11 @@ impl<C: Client> Builder<C> {
     ///
     /// # Errors
     ///
-    /// If the settings are invalid, or there is no connection within the connect timeout.
+    /// If the settings are invalid, there is no connection within the connect timeout, or a server
+    /// may evict locks.
     pub async fn connect(self) -> Result<Backend<C>, BackendError> {
         let backend = self.connect_lazy()?;
         backend.connect().await?;
-        #[cfg(feature = "tracing")]
-        backend
-            .warn_of_eviction(self.settings.connection_wait)
-            .await;
         Ok(backend)
     }
 
@@ -123,6 +123,9 @@ impl<C: Client> Builder<C> {
         let mut backend = Backend::managed(deployment?, self.settings.max_subscriptions)
             .with_replicas(self.min_replicas)
             .with_survives_restart(self.survives_restart);
+        if self.allows_eviction {
+            backend = backend.allow_eviction();
+        }
         if self.native {
             backend = backend.with_native_commands();
         }

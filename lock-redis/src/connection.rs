@@ -101,7 +101,9 @@ pub(crate) fn to_reply(value: Value) -> Reply {
     match value {
         Value::Int(number) => Reply::Number(number),
         Value::BulkString(bytes) => Reply::Text(bytes),
-        Value::SimpleString(text) => Reply::Text(text.into_bytes()),
+        Value::SimpleString(text) | Value::VerbatimString { text, .. } => {
+            Reply::Text(text.into_bytes())
+        }
         Value::Okay => Reply::Text(b"OK".to_vec()),
         Value::Nil => Reply::Nil,
         Value::Array(items) => Reply::List(items.into_iter().map(to_reply).collect()),

@@ -31,8 +31,19 @@ pub(crate) struct Settings {
     pub(crate) wakeup_url: Option<String>,
     pub(crate) without_wakeups: bool,
     pub(crate) without_server_clock: bool,
+    pub(crate) allows_eviction: bool,
     pub(crate) for_several_processes: bool,
 }
+
+/// Only the builders of stores that can evict locks have a method of this name. That method takes
+/// precedence over this one.
+pub(crate) trait NeverEvicts: Sized {
+    fn allow_eviction(self) -> Self {
+        self
+    }
+}
+
+impl<Builder> NeverEvicts for Builder {}
 
 /// The store of one URL.
 #[derive(Clone)]
@@ -79,11 +90,16 @@ macro_rules! store {
         $(, listener: $listener:ident)?) => {
         store!($feature, $beginnings, client: {
             use std::sync::Arc;
+            #[allow(unused_imports, reason = "a builder may have the method itself")]
+            use $crate::connect::kind::NeverEvicts as _;
             use $crate::connect::kind::{Client, Member, SetUp, Settings, Target};
 
             macro_rules! builder {
                 ($target:ident) => {{
-                    let builder = <$Backend>::builder($target.url);
+                    let mut builder = <$Backend>::builder($target.url);
+                    if $target.settings.allows_eviction {
+                        builder = builder.allow_eviction();
+                    }
                     match $target.settings.credentials.clone() {
                         Some(ask) => builder.with_credentials(move || ask()),
                         None => builder,

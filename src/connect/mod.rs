@@ -53,7 +53,7 @@ pub use store::Store;
 /// |---|---|
 /// | [`Invalid`](BackendErrorKind::Invalid) | the URL is empty or invalid, this build has no store for it, or the URLs do not form a quorum |
 /// | [`Transient`](BackendErrorKind::Transient) | the connection fails |
-/// | [`Permanent`](BackendErrorKind::Permanent) | the server rejects the credentials |
+/// | [`Permanent`](BackendErrorKind::Permanent) | the server rejects the credentials, or Redis [may evict locks](Connector::allow_eviction) |
 /// | [`Unsupported`](BackendErrorKind::Unsupported) | the store cannot do what the URL asks for |
 ///
 /// No error contains a password.
@@ -192,6 +192,14 @@ impl Connector {
     /// share locks must use this setting, or none of them.
     pub const fn without_server_clock(mut self) -> Self {
         self.settings.without_server_clock = true;
+        self
+    }
+
+    /// Takes locks also on a Redis server that may evict them, like `?allow_eviction=true` in its
+    /// URL. When such a server runs out of memory, a held lock can get a second holder, and a job
+    /// that is done can run again. Other stores never evict locks, and ignore this setting.
+    pub const fn allow_eviction(mut self) -> Self {
+        self.settings.allows_eviction = true;
         self
     }
 

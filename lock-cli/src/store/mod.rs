@@ -34,7 +34,8 @@ pub(crate) struct Store {
 #[derive(Clone, Copy)]
 pub(crate) enum Connecting {
     Now,
-    /// Immediately, unless that would create a directory. For commands that only inspect the store.
+    /// Immediately, unless that would create a directory. For commands that take no lock, so a
+    /// server that may evict locks is accepted.
     ReadOnly,
     /// Immediately if the store is reachable, and otherwise on the first request.
     NowOrLater,
@@ -80,7 +81,10 @@ pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock
 }
 
 async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
-    let connector = connector(args).await?;
+    let mut connector = connector(args).await?;
+    if matches!(when, Connecting::ReadOnly) {
+        connector = connector.allow_eviction();
+    }
     let has_files = args.local
         || args
             .url

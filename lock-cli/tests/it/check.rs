@@ -1,6 +1,6 @@
 //! `fencelock check`.
 
-use lock_testkit::server::{Authority, RedisOptions, RedisServer};
+use lock_testkit::server::{Authority, Port, RedisOptions, RedisServer};
 use serde_json::Value;
 
 use crate::common::TABLE;
@@ -36,15 +36,16 @@ fn redis_is_checked_for_eviction_and_for_writes() {
         operator.sees("list --table", 0, &["no held lock was found"]);
         set("maxmemory-policy", "allkeys-lru");
         set("maxmemory", "1gb");
-        let text = checked(
+        let text = checked(&operator, "", 69, "connection tls rights eviction:failed");
+        for part in ["allkeys-lru", "noeviction", "allow_eviction=true"] {
+            assert!(text.contains(part), "{text}");
+        }
+        let allowing = format!("--url {}?allow_eviction=true", operator.url);
+        checked(
             &operator,
-            "",
+            &allowing,
             0,
             "connection tls rights eviction:warning lock",
-        );
-        assert!(
-            text.contains("allkeys-lru") && text.contains("noeviction"),
-            "{text}"
         );
         set("maxmemory", "0");
         set("min-replicas-to-write", "1");
@@ -58,6 +59,41 @@ fn redis_is_checked_for_eviction_and_for_writes() {
         let text = checked(&operator, "", 69, "connection:failed");
         assert!(text.contains("check that the server runs"), "{text}");
     }
+}
+
+#[test]
+fn an_evicting_redis_runs_no_command_but_its_locks_can_be_inspected_and_released() {
+    let operator = Operator::on_redis();
+    let _holder = operator.hold("web1", "--key k");
+    for (name, value) in [("maxmemory-policy", "allkeys-lru"), ("maxmemory", "1gb")] {
+        operator.stage.server.cli(&["CONFIG", "SET", name, value]);
+    }
+    for words in [
+        "init",
+        "run --key other -- true",
+        "run --try --key other -- true",
+    ] {
+        operator.sees(words, 69, &["allkeys-lru", "allow_eviction=true"]);
+    }
+    operator.sees("status --all --key k", 0, &["web1"]);
+    operator.sees("list --table", 0, &["web1"]);
+    operator.sees("release --force --key k --label web1", 0, &["released"]);
+}
+
+#[test]
+fn a_writable_replica_fails_the_check() {
+    let operator = Operator::on_redis();
+    let server = &operator.stage.server;
+    let primary = Port::free();
+    server.cli(&["CONFIG", "SET", "replica-read-only", "no"]);
+    server.cli(&["REPLICAOF", "127.0.0.1", &primary.number().to_string()]);
+    let text = checked(
+        &operator,
+        "",
+        69,
+        "connection tls rights:unknown eviction lock:failed",
+    );
+    assert!(text.contains("is a replica"), "{text}");
 }
 
 #[test]

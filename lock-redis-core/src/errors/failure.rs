@@ -36,6 +36,8 @@ pub enum FailureKind {
     NotSent,
     /// There is no connection, nothing was sent, and the next attempt would fail in the same way.
     Rejected,
+    /// An attempt was not sent, because the server may evict locks.
+    Evicts,
     /// No reply arrived in time. The connection may still work.
     Timeout,
     /// The connection closed, possibly after the request was sent.
@@ -82,6 +84,11 @@ impl Failure {
         self
     }
 
+    pub(crate) const fn with_kind(mut self, kind: FailureKind) -> Self {
+        self.kind = kind;
+        self
+    }
+
     /// Keeps the cause of the error from which this failure was converted.
     pub(crate) const fn with_cause(mut self, cause: Option<BackendErrorCause>) -> Self {
         self.cause = cause;
@@ -124,7 +131,7 @@ impl Failure {
     /// Appends the keys or channels of the request to an error that denies access to one of them,
     /// because the server does not say which.
     pub(crate) fn about(mut self, names: &[&str]) -> Self {
-        if self.has_code("NOPERM") && self.text.contains("to access") {
+        if self.denies_access() {
             let quoted: Vec<_> = names.iter().map(|name| Quoted(name).to_string()).collect();
             self.text = format!("{}: {}", self.text, quoted.join(", "));
         }
@@ -196,6 +203,17 @@ impl Failure {
     #[must_use]
     pub fn is_missing_command(&self) -> bool {
         self.has_code("NOPERM") || self.is_unknown_command()
+    }
+
+    /// Whether the user has no access to a key or a channel of the request.
+    fn denies_access(&self) -> bool {
+        self.has_code("NOPERM") && self.text.contains("to access")
+    }
+
+    /// Whether the server has rejected the command itself, so that another command for the same key
+    /// may work. Other failures concern the key, the connection or the server's state.
+    pub(crate) fn rejects_only_this_command(&self) -> bool {
+        self.is_unknown_error() || self.is_missing_command() && !self.denies_access()
     }
 
     /// Whether the server does not have the command.

@@ -22,6 +22,11 @@ use crate::reply::Reply;
 /// The maximum number of characters of a server's text in a message.
 const MAX_SERVER_TEXT: usize = 200;
 
+/// The cures for a server that may evict locks.
+pub(crate) const EVICTION_ADVICE: &str = "set maxmemory-policy noeviction, or keep the locks on a \
+    server of their own. To accept the risk, add `?allow_eviction=true` to the URL, or call \
+    `allow_eviction()`";
+
 /// The error for a failed connection attempt. Nothing was applied.
 pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     let kind = match failure.kind() {
@@ -104,6 +109,11 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         }
         FailureKind::NotSent => (Transient, format!("cannot connect: {text}")),
         FailureKind::Rejected => (Permanent, format!("cannot connect: {text}")),
+        // Transient, so that jobs and candidates continue once the policy is corrected.
+        FailureKind::Evicts => (
+            Transient,
+            format!("{text}, so it may evict a held lock, and grant it to a second holder"),
+        ),
         FailureKind::Timeout => (Unknown, "the server did not respond in time".to_owned()),
         _ => (Unknown, format!("the connection failed: {text}")),
     };

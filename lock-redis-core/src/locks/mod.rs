@@ -22,7 +22,7 @@
 //! 4. An entry of a shared lock is live while its score is later than the server's clock, which a
 //!    script reads once. The score is rounded up, and the key expires with the highest score.
 //! 5. The server keeps its data, and its clock does not jump ahead. An eviction, or a failover to a
-//!    replica that lacks the entry, ends it early: see `eviction.rs` and `replicas.rs`.
+//!    replica that lacks the entry, ends it early: see `topology/admission.rs` and `replicas.rs`.
 //!
 //! The tables list each statement in `lua/` that creates, removes or shortens an entry. Add any new
 //! one. The queue and the wake-ups only decide which waiter goes next, and the counter only numbers
@@ -66,12 +66,10 @@
 pub(crate) mod arguments;
 pub(crate) mod backend;
 pub(crate) mod busy;
-pub(crate) mod eviction;
 pub(crate) mod force;
 pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod native;
 pub(crate) mod replicas;
-pub(crate) mod role;
 pub(crate) mod script_reply;
 pub(crate) mod scripts;

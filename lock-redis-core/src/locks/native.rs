@@ -25,6 +25,7 @@ use crate::errors::unexpected_reply;
 use crate::locks::arguments::milliseconds;
 use crate::locks::busy::busy;
 use crate::reply::Reply;
+use crate::topology::connection::Attempting;
 use crate::topology::{Deployment, Dispatch};
 
 /// An owner has at most 32 hex digits, a colon and a label of 128 bytes. A longer value is not one
@@ -90,6 +91,7 @@ impl<C: Client> Native<C> {
         &self,
         request: &AcquireRequest<'_>,
         check: &AclCheck<'_>,
+        attempting: Attempting<'_>,
     ) -> Result<Attempt, BackendError> {
         let (key, owner) = (request.key.as_str(), request.owner.expose());
         if self.delete.load(Ordering::Relaxed) == UNKNOWN {
@@ -115,7 +117,11 @@ impl<C: Client> Native<C> {
             None => vec!["SET", key, owner, "NX", "PX", &ttl],
             Some(from) => vec!["SET", key, owner, "IFEQ", from.expose(), "PX", &ttl],
         };
-        let set = self.send(key, &[set], Dispatch::Sequential).await?;
+        let set = [set];
+        let set = self
+            .deployment
+            .send_all(key, &set, Dispatch::Sequential, Some(attempting))
+            .await?;
         let set = set.into_iter().next().ok_or_else(unexpected_reply)?;
         if matches!(&set, Ok(Reply::Text(text)) if text == b"OK") {
             return Ok(Attempt::Granted(Grant::new(None)));
@@ -389,7 +395,10 @@ impl<C: Client> Native<C> {
         commands: &[Vec<&str>],
         dispatch: Dispatch,
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        let replies = self.deployment.send_all(key, commands, dispatch).await?;
+        let replies = self
+            .deployment
+            .send_all(key, commands, dispatch, None)
+            .await?;
         if replies.len() == commands.len() {
             Ok(replies)
         } else {

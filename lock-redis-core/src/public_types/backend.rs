@@ -33,8 +33,11 @@ macro_rules! public_backend {
         ///
         /// The backend replaces a broken or unresponsive connection. It tries the addresses of a
         /// host name in order, and uses the last known addresses if a DNS lookup fails or is slow.
-        /// Without Sentinel, only a `READONLY` error tells the client that its server has become a
-        /// replica.
+        ///
+        /// Before the first attempt on a connection, and then at most once a minute, the backend
+        /// reads the server's role and eviction policy. That costs one round trip. It takes no lock
+        /// on a replica, even if that replica accepts writes, or on a server that
+        /// [may evict](Self::allow_eviction) locks.
         ///
         /// Concurrent attempts and releases are batched into one script call, which increases
         /// throughput. Batching requires RESP3, and no proxy that shards the keys over several
@@ -44,7 +47,7 @@ macro_rules! public_backend {
         ///
         /// | Failure | Error kind | `acquire` |
         /// |---|---|---|
-        /// | no connection, a server that is full, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
+        /// | no connection, a server that is full or may evict locks, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
         /// | no reply in time, or a connection that breaks | `Unknown`: possibly applied | retries, and releases a grant that may exist |
         /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is not a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
         /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
@@ -111,8 +114,8 @@ macro_rules! public_backend {
             /// # Errors
             ///
             /// [`Invalid`] if the URL is invalid, [`Transient`] if no connection is established
-            /// within 10 s, and [`Permanent`] if the server rejects the credentials. The message
-            /// never contains the URL.
+            /// within 10 s, and [`Permanent`] if the server rejects the credentials or
+            /// [may evict](Self::allow_eviction) locks. The message never contains the URL.
             ///
             /// Some problems are detected only by the first attempt to acquire a lock. That attempt
             /// returns a [`Permanent`] error in these cases:
@@ -281,22 +284,36 @@ macro_rules! public_backend {
                 Self(self.0.without_server_clock())
             }
 
+            /// Takes locks also on a server that may evict them, like `?allow_eviction=true` in the
+            /// URL. When such a server runs out of memory, a held lock can get a second holder, and
+            /// a job that is done can run again.
+            ///
+            /// Without this option, `connect` fails if the server reports a `maxmemory` and a
+            /// policy other than `noeviction`. Attempts fail with a transient error until the
+            /// policy is corrected. Held locks can still be renewed, handed over and released, and a
+            /// running job can record its success.
+            ///
+            /// This method is for a backend that connects on first use. Otherwise, call
+            #[doc = concat!("[`", stringify!($Builder), "::allow_eviction`] before you connect.")]
+            #[must_use]
+            pub fn allow_eviction(self) -> Self {
+                Self(self.0.allow_eviction())
+            }
+
             /// Returns whether the server may evict locks when it runs out of memory: it has a
             /// `maxmemory`, and a policy other than `noeviction`. The `volatile-` policies evict
             /// locks too, because every lock has a ttl.
             ///
-            /// Returns `None` if this is unknown: the user may not send `INFO`, the server lacks it
-            /// or forbids it in scripts (as Redis Cloud does), the server is older than Redis 7, or
-            #[doc = concat!("[native commands](", stringify!($Builder), "::with_native_commands) are used.")]
-            /// Call this when the application starts. It sends one request. In a cluster, it checks
-            /// only one node.
+            /// Returns `None` if this is unknown: the user may not send `INFO`, or the server lacks
+            /// it or forbids it in scripts (as Redis Cloud does). The backend takes locks on such a
+            /// server. This method sends one request. In a cluster, it checks only one node.
             ///
             /// ```
             /// # #[fixtures::example(redis)]
             /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
             #[doc = concat!("let backend = ", $crate_name, "::", stringify!($Backend), "::connect(\"redis://127.0.0.1:6379\").await?;")]
-            /// if backend.may_evict().await? == Some(true) {
-            ///     return Err("set maxmemory-policy noeviction".into());
+            /// if backend.may_evict().await?.is_none() {
+            ///     println!("look up the eviction policy in the settings of the service");
             /// }
             /// # Ok(()) }
             /// ```

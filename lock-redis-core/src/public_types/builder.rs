@@ -17,7 +17,7 @@ macro_rules! public_builder {
         ///
         /// ```text
         /// ACL SETUSER locks on >password resetkeys resetchannels -@all ~lock:* &lock:*
-        ///     +evalsha +eval +set +get +getrange +type +del +pexpire +pttl +time
+        ///     +evalsha +eval +set +get +getrange +type +del +pexpire +pttl +time +info
         ///     +publish +subscribe +unsubscribe +ping
         ///     +zadd +zcard +zrangebyscore +zrem +zscore
         ///     +zcount +zrange +pexpireat
@@ -30,13 +30,16 @@ macro_rules! public_builder {
         /// | `without_wakeups` | leave out the third line and the channels |
         /// | `without_server_clock` | leave out `+time` |
         /// | a database other than 0 | add `+select` |
-        /// | `may_evict`, and all checks of a quorum's servers | add `+info` |
         /// | the primary behind Sentinel | add `+role` |
         /// | a cluster | use `+spublish +ssubscribe +sunsubscribe +ping +cluster\|slots +asking` as the third line |
         /// | `with_replicas` | add `+wait` |
-        /// | `with_native_commands` | use `+set +delifeq +type +getrange +pttl` as the second line. On Redis, write `+delex` for `+delifeq` |
+        /// | `with_native_commands` | use `+set +delifeq +type +getrange +pttl +info` as the second line. On Redis, write `+delex` for `+delifeq` |
         /// | cheaper locks for many concurrent tasks, from Redis 7 on | add `+exists` |
         /// | listing locks and jobs | add `+scan` |
+        ///
+        /// Locks also work without `+info`, but the backend then cannot detect a server that evicts
+        /// locks, or a replica that accepts writes. With Redis 6.2 or native commands, the server
+        /// logs that denied command up to once a minute for each connection.
         ///
         /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
         ///
@@ -182,8 +185,8 @@ macro_rules! public_builder {
             /// Locks that use native commands have no fencing tokens, and always keep the ttl with
             /// which they were acquired. `extend`, `renew_for` and
             /// [`force_release`](lock_core::ForceRelease::force_release) are
-            /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported), and `may_evict` returns
-            /// `None`. A server that is out of memory rejects their renewals.
+            /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported). A server that is out of
+            /// memory rejects their renewals.
             ///
             /// Native commands do not support elections, `keep_for` or shared locks, and waiters
             /// are not served in FIFO order.
@@ -196,13 +199,17 @@ macro_rules! public_builder {
                 self
             }
 
+            /// Takes locks also on a server that may evict them, like `?allow_eviction=true` in the
+            /// URL. See
+            #[doc = concat!("[`", stringify!($Backend), "::allow_eviction`] for the risk.")]
+            pub const fn allow_eviction(mut self) -> Self {
+                self.0.allows_eviction = true;
+                self
+            }
+
             /// Connects to the servers.
             ///
-            /// Logs a warning if a password is sent over a network unencrypted. If the feature
-            /// `tracing` is enabled and a subscriber collects warnings for the target `fencelock`,
-            /// this method also asks the server whether it
-            #[doc = concat!("[may evict](", stringify!($Backend), "::may_evict) locks,")]
-            /// and logs a warning if so.
+            /// Logs a warning if a password is sent over a network unencrypted.
             ///
             /// # Errors
             ///

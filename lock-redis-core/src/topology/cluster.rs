@@ -25,7 +25,7 @@ use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
 use crate::errors::no_connection_within;
 use crate::reply::Reply;
-use crate::topology::connection::{ManagedConnection, OpenConnection, not_sent};
+use crate::topology::connection::{Attempting, ManagedConnection, OpenConnection, not_sent};
 
 /// How many redirections a request follows. Nodes that redirect have not applied it.
 pub(crate) const MAX_REDIRECTIONS: usize = 16;
@@ -91,9 +91,16 @@ impl<C: Client> Cluster<C> {
     }
 
     /// Sends one of our scripts to the node that has `slot`.
-    pub(super) async fn send_script(&self, slot: u16, command: &[&str]) -> Result<Reply, Failure> {
+    pub(super) async fn send_script(
+        &self,
+        slot: u16,
+        command: &[&str],
+        attempting: Option<Attempting<'_>>,
+    ) -> Result<Reply, Failure> {
         let mut is_resent = false;
-        let result = self.follow_script(slot, command, &mut is_resent).await;
+        let result = self
+            .follow_script(slot, command, attempting, &mut is_resent)
+            .await;
         after_earlier_copy(is_resent, result)
     }
 
@@ -103,6 +110,7 @@ impl<C: Client> Cluster<C> {
         &self,
         slot: u16,
         command: &[&str],
+        attempting: Option<Attempting<'_>>,
         is_resent: &mut bool,
     ) -> Result<Reply, Failure> {
         let mut redirection = None;
@@ -112,10 +120,12 @@ impl<C: Client> Cluster<C> {
             let open = node.open(Wait::Request).await;
             let open = open.map_err(|error| not_sent(&error))?;
             let result = if asking {
-                let replies = boxed(send_asking(&node, &open, &[command])).await;
+                let replies = boxed(send_asking(&node, &open, &[command], attempting)).await;
                 replies.and_then(|mut replies| replies.pop().unwrap_or_else(|| Err(no_owner(slot))))
             } else {
-                node.connection.send_script(&open, command).await
+                node.connection
+                    .send_script(&open, command, attempting)
+                    .await
             };
             let failure = match pending.finish(result) {
                 Err(failure) => stop_repeated_release(command, failure),
@@ -137,6 +147,7 @@ impl<C: Client> Cluster<C> {
         slot: u16,
         commands: &[Vec<&str>],
         dispatch: Dispatch,
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let began = Moment::now();
         let together = dispatch == Dispatch::SameNode;
@@ -154,7 +165,10 @@ impl<C: Client> Cluster<C> {
                 .filter(|sent| together || sent.is_unsettled())
                 .collect();
             let batch: Vec<_> = open.iter().map(|sent| &sent.command[..]).collect();
-            match self.send_once(slot, &batch, redirection.take()).await {
+            match self
+                .send_once(slot, &batch, attempting, redirection.take())
+                .await
+            {
                 Ok((node, replies)) => {
                     for (index, (sent, reply)) in open.iter_mut().zip(replies).enumerate() {
                         let reply =
@@ -196,7 +210,8 @@ impl<C: Client> Cluster<C> {
     }
 
     /// Resends the commands that ran before an earlier command had reached its node. An example is
-    /// a wake-up that was published before the release had happened.
+    /// a wake-up that was published before the release had happened. An attempt is never among
+    /// them, because it is sent alone.
     async fn repeat_early_commands(&self, slot: u16, all: &mut [Sent<'_, '_>]) {
         let mut latest = 0;
         let mut early: Vec<_> = all
@@ -210,7 +225,7 @@ impl<C: Client> Cluster<C> {
             return;
         }
         let batch: Vec<_> = early.iter().map(|sent| &sent.command[..]).collect();
-        if let Ok((_, replies)) = self.send_once(slot, &batch, None).await {
+        if let Ok((_, replies)) = self.send_once(slot, &batch, None, None).await {
             for (sent, reply) in early.iter_mut().zip(replies) {
                 // A failure does not replace an earlier reply.
                 if reply.is_ok() {
@@ -225,6 +240,7 @@ impl<C: Client> Cluster<C> {
         &self,
         slot: u16,
         commands: &[&[&str]],
+        attempting: Option<Attempting<'_>>,
         redirection: Option<Redirection>,
     ) -> Result<(Arc<Node<C>>, Vec<Result<Reply, Failure>>), Failure> {
         let (node, asking) = self.follow(slot, redirection).await?;
@@ -232,10 +248,10 @@ impl<C: Client> Cluster<C> {
         let open = node.open(Wait::Request).await;
         let open = open.map_err(|error| not_sent(&error))?;
         let result = if asking {
-            boxed(send_asking(&node, &open, commands)).await
+            boxed(send_asking(&node, &open, commands, attempting)).await
         } else {
             let commands: Vec<_> = commands.iter().map(|command| command.to_vec()).collect();
-            node.connection.send_all(&open, &commands).await
+            node.connection.send_all(&open, &commands, attempting).await
         };
         pending
             .finish_all(result)
@@ -321,6 +337,13 @@ impl<C: Client> Cluster<C> {
         Arc::clone(node)
     }
 
+    /// The connections to the nodes that have slots.
+    pub(super) fn primaries(&self) -> Vec<Arc<ManagedConnection<C>>> {
+        let owners = self.slots().owners();
+        let nodes = owners.iter().map(|address| self.node(address));
+        nodes.map(|node| Arc::clone(&node.connection)).collect()
+    }
+
     pub(super) fn slots(&self) -> MutexGuard<'_, SlotMap> {
         lock(&self.info.slots)
     }
@@ -336,12 +359,13 @@ async fn send_asking<C: Client>(
     node: &Node<C>,
     open: &Arc<OpenConnection<C>>,
     commands: &[&[&str]],
+    attempting: Option<Attempting<'_>>,
 ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
     let pairs = commands
         .iter()
         .flat_map(|command| [vec!["ASKING"], command.to_vec()]);
     let pairs: Vec<_> = pairs.collect();
-    let replies = node.connection.send_all(open, &pairs).await?;
+    let replies = node.connection.send_all(open, &pairs, attempting).await?;
     unless_all_failed(replies.into_iter().skip(1).step_by(2).collect())
 }
 

@@ -4,6 +4,7 @@
 //! A request that finds its connection closed or logged out is retried on a new one, if
 //! [`may_be_repeated`] allows that.
 
+mod inspection;
 mod pending;
 
 use std::pin::pin;
@@ -15,6 +16,8 @@ use lock_core::backend::kit::{Connect, Logins, Open, Reconnecting, boxed};
 use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 
+use self::inspection::Inspection;
+pub(crate) use self::inspection::{Attempting, facts_command};
 use self::pending::PendingReply;
 use crate::connect::endpoint::{Address, Protocol};
 use crate::driver::{Client, Connection as _};
@@ -53,6 +56,7 @@ pub(crate) struct Session<C: Client> {
     is_asked_for_id: AtomicBool,
     /// Whether the server has returned an ID.
     has_id: AtomicBool,
+    inspection: Inspection,
 }
 
 impl<C: Client> Session<C> {
@@ -106,6 +110,7 @@ impl<C: Client> Connect for Server<C> {
             after_pause: AtomicBool::new(false),
             is_asked_for_id: AtomicBool::new(false),
             has_id: AtomicBool::new(false),
+            inspection: Inspection::default(),
         })
     }
 
@@ -170,6 +175,11 @@ impl<C: Client> ManagedConnection<C> {
         self.0.get().await
     }
 
+    /// The open connection, if there is one.
+    pub(super) fn current(&self) -> Option<Arc<OpenConnection<C>>> {
+        self.0.current()
+    }
+
     /// Sends a command to which any server can reply. The caller sets `is_answered` when another
     /// server has replied. After that, a missing reply does not count against this connection.
     pub(crate) async fn send_optional(
@@ -191,6 +201,7 @@ impl<C: Client> ManagedConnection<C> {
         &self,
         open: &Arc<OpenConnection<C>>,
         command: &[&str],
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Reply, Failure> {
         let tested;
         let open = match endangered_lock(command) {
@@ -201,20 +212,31 @@ impl<C: Client> ManagedConnection<C> {
             }
             _ => open,
         };
-        let mut pending = PendingReply::new(self, open, None);
-        if is_release(command) {
-            // A background release is then retried immediately and with the script's source, which
-            // an exiting process relies on.
-            pending.if_replaced = FailureKind::Disconnected;
-        }
-        let after_pause = pending.after_pause;
-        let mut result = pending.wait(pin!(open.connection.send(command))).await;
-        pending.finish(&result);
+        let admitted = match attempting {
+            Some(attempting) => self.admit(open, attempting, false).await,
+            None => Ok(()),
+        };
+        let mut after_pause = false;
+        let mut result = match admitted {
+            Ok(()) => {
+                let mut pending = PendingReply::new(self, open, None);
+                if is_release(command) {
+                    // A background release is then retried immediately and with the script's
+                    // source, which an exiting process relies on.
+                    pending.if_replaced = FailureKind::Disconnected;
+                }
+                after_pause = pending.after_pause;
+                let result = pending.wait(pin!(open.connection.send(command))).await;
+                pending.finish(&result);
+                result
+            }
+            Err(refusal) => Err(refusal),
+        };
         if let Err(lost) = &result
             && may_be_repeated(&[command], lost, after_pause)
         {
             // Boxed, because it is rare.
-            let repeated = boxed(self.repeat(&[command.to_vec()], lost)).await;
+            let repeated = boxed(self.repeat(&[command.to_vec()], attempting, lost)).await;
             result = repeated.and_then(|mut replies| replies.pop().unwrap_or(result));
         }
         if let Ok(reply) = &result
@@ -245,10 +267,10 @@ impl<C: Client> ManagedConnection<C> {
         &self,
         open: &Arc<OpenConnection<C>>,
         commands: &[Vec<&str>],
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        let pending = PendingReply::new(self, open, None);
-        let after_pause = pending.after_pause;
-        let result = self.send_all_once(pending, commands).await;
+        let after_pause = open.begin_request(&Moment::now());
+        let result = self.send_all_once(open, commands, attempting).await;
         let lost = match &result {
             Err(lost) => Some(lost),
             // The server rejects the other commands for the same reason.
@@ -260,17 +282,29 @@ impl<C: Client> ManagedConnection<C> {
         if let Some(lost) = lost
             && may_be_repeated(commands, lost, after_pause)
         {
-            return boxed(self.repeat(commands, lost)).await;
+            return boxed(self.repeat(commands, attempting, lost)).await;
         }
         result
     }
 
     async fn send_all_once(
         &self,
-        pending: PendingReply<'_, C>,
+        open: &Arc<OpenConnection<C>>,
         commands: &[Vec<&str>],
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        let open = pending.open;
+        if let Some(attempting) = attempting {
+            let is_asking = commands.first().is_some_and(|first| first == &["ASKING"]);
+            match self.admit(open, attempting, is_asking).await {
+                Ok(()) => {}
+                // The server would have rejected or redirected each command in the same way.
+                Err(failure) if failure.is_server_error() => {
+                    return Ok(vec![Err(failure); commands.len()]);
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+        let pending = PendingReply::new(self, open, None);
         let result = pending.wait(pin!(open.connection.send_all(commands))).await;
         pending.finish_all(&result);
         if let Ok(replies) = &result {
@@ -291,6 +325,7 @@ impl<C: Client> ManagedConnection<C> {
     async fn repeat(
         &self,
         commands: &[Vec<&str>],
+        attempting: Option<Attempting<'_>>,
         lost: &Failure,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
         let was_sent = lost.kind() != FailureKind::NotSent && !lost.is_logged_out();
@@ -299,12 +334,11 @@ impl<C: Client> ManagedConnection<C> {
             Err(_) if was_sent => return Err(lost.clone()),
             Err(error) => return Err(not_sent(&error)),
         };
-        let pending = PendingReply::new(self, &open, None);
         if !was_sent {
-            return self.send_all_once(pending, commands).await;
+            return self.send_all_once(&open, commands, attempting).await;
         }
         let commands: Vec<_> = commands.iter().map(|it| with_source(it)).collect();
-        let replies = self.send_all_once(pending, &commands).await;
+        let replies = self.send_all_once(&open, &commands, attempting).await;
         let replies = replies.map_err(Failure::resent)?.into_iter();
         let replies = commands
             .iter()

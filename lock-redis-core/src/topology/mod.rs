@@ -1,7 +1,9 @@
 //! Where the locks are stored: on a single server, on a primary behind Sentinel, or in a cluster.
 
+mod admission;
 mod cluster;
 pub(crate) mod connection;
+pub(crate) mod facts;
 mod hosts;
 mod opening;
 pub(crate) mod repetition;
@@ -15,10 +17,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use lock_core::__plaintext_password as plaintext_password;
-use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{PerRuntime, boxed};
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connect::dial::Subscription;
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
@@ -26,7 +29,7 @@ use crate::driver::{ChannelKind, Client, Subscriber as _};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{request_failed, request_to_single_server_failed};
 use crate::reply::Reply;
-use connection::{ManagedConnection, OpenConnection, not_sent};
+use connection::{Attempting, ManagedConnection, OpenConnection, not_sent};
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
@@ -93,6 +96,7 @@ impl<C: Client> Deployment<C> {
         mut primary: Endpoint<C::Settings>,
     ) -> Self {
         primary.certificate_names = host_names(&sentinels);
+        primary.allow_eviction |= sentinels.iter().any(|sentinel| sentinel.allow_eviction);
         for sentinel in &mut sentinels {
             if sentinel.may_fall_back {
                 // Every sentinel supports RESP2.
@@ -200,6 +204,14 @@ impl<C: Client> Deployment<C> {
         matches!(self.topology, Topology::Cluster(..))
     }
 
+    /// How to connect to each server that stores locks.
+    pub(crate) fn settings(&self) -> &Endpoint<C::Settings> {
+        match &self.topology {
+            Topology::Server(server) => server.endpoint(),
+            Topology::Cluster(info) => &info.template,
+        }
+    }
+
     /// Whether pub/sub is available: always on a single server, but in a cluster only over RESP3.
     pub(crate) fn has_messages(&self) -> bool {
         match &self.topology {
@@ -257,25 +269,54 @@ impl<C: Client> Deployment<C> {
         }
     }
 
+    /// Inspects the servers that are connected, and fails if one of them may evict locks. Other
+    /// problems may be temporary, so they are left to the attempts. So is a server that is slow.
+    pub(crate) async fn inspect(&self, attempting: Attempting<'_>) -> Result<(), BackendError> {
+        let servers = match &*self.link()? {
+            Link::Server(server) => vec![Arc::clone(server)],
+            Link::Cluster(cluster) => cluster.primaries(),
+        };
+        let inspections = servers.iter().filter_map(|server| {
+            let open = server.current()?;
+            Some(async move { server.admit(&open, attempting, false).await })
+        });
+        let mut inspections: FuturesUnordered<_> = inspections.collect();
+        let all = async {
+            while let Some(admitted) = inspections.next().await {
+                if let Err(failure) = admitted
+                    && failure.kind() == FailureKind::Evicts
+                {
+                    return Err(request_failed(&failure).with_kind(BackendErrorKind::Permanent));
+                }
+            }
+            Ok(())
+        };
+        let all = tokio::time::timeout(self.settings().connection_wait, all);
+        all.await.unwrap_or(Ok(()))
+    }
+
     /// Sends one of our scripts for `key`. An outer error means that nothing was sent.
     pub(crate) async fn send_script(
         &self,
         key: &str,
         command: &[&str],
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Result<Reply, Failure>, BackendError> {
         // Bound outside the `match`, where the temporary would live as long as the future.
         let link = self.link()?;
         match &*link {
             Link::Server(server) => {
                 let open = open_for_request(server).await?;
-                let reply = server.send_script(&open, command).await;
+                let reply = server.send_script(&open, command, attempting).await;
                 if reply.as_ref().is_err_and(Failure::is_unknown_command) {
                     boxed(refuse_sentinel(server, &open)).await?;
                 }
                 Ok(reply)
             }
             // Boxed, so that the future for a single server stays small.
-            Link::Cluster(cluster) => Ok(boxed(cluster.send_script(slot(key), command)).await),
+            Link::Cluster(cluster) => {
+                Ok(boxed(cluster.send_script(slot(key), command, attempting)).await)
+            }
         }
     }
 
@@ -286,13 +327,16 @@ impl<C: Client> Deployment<C> {
         key: &str,
         commands: &[Vec<&str>],
         dispatch: Dispatch,
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
         let replies = match &*self.link()? {
             Link::Server(server) => {
                 let open = open_for_request(server).await?;
-                server.send_all(&open, commands).await
+                server.send_all(&open, commands, attempting).await
             }
-            Link::Cluster(cluster) => boxed(cluster.send_all(slot(key), commands, dispatch)).await,
+            Link::Cluster(cluster) => {
+                boxed(cluster.send_all(slot(key), commands, dispatch, attempting)).await
+            }
         };
         match replies {
             Ok(replies) => {
@@ -386,7 +430,7 @@ async fn refuse_sentinel<C: Client>(
     server: &Arc<ManagedConnection<C>>,
     open: &Arc<OpenConnection<C>>,
 ) -> Result<(), BackendError> {
-    let replies = server.send_all(open, &[vec!["ROLE"]]).await;
+    let replies = server.send_all(open, &[vec!["ROLE"]], None).await;
     let Some(Ok(Reply::List(role))) = replies.ok().and_then(|mut replies| replies.pop()) else {
         return Ok(());
     };

@@ -91,6 +91,7 @@ impl<C: Client> Deployment<C> {
         if nodes.iter().any(|node| node.protocol == Protocol::Resp2) {
             template.protocol = Protocol::Resp2;
         }
+        template.allow_eviction = nodes.iter().any(|node| node.allow_eviction);
         let differs =
             |named: &Option<String>, first: &Option<String>| named.is_some() && named != first;
         let is_different = |node: &Endpoint<_>| {

@@ -22,6 +22,7 @@ use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
+use crate::topology::connection::Attempting;
 
 /// Whether a test forces batches on or off. With `always`, single requests are batches too, and
 /// with `never` there are none.
@@ -60,6 +61,7 @@ enum Kind {
     Attempt {
         ttl: Duration,
         counter_lifetime: Duration,
+        allows_eviction: bool,
     },
     Release {
         publish: &'static str,
@@ -108,6 +110,7 @@ impl<C: Client> Backend<C> {
         let kind = Kind::Attempt {
             ttl: request.ttl,
             counter_lifetime,
+            allows_eviction: self.attempting(request).allows_eviction,
         };
         self.join(pending, kind, request.key, request.owner)
     }
@@ -166,13 +169,23 @@ impl<C: Client> Backend<C> {
         let owners = requests.iter().map(|(_, owner)| owner.expose());
         let queue = group.has_queue.then_some("queue");
         let replied = match group.kind {
-            Kind::Attempt { ttl, .. } => {
+            Kind::Attempt {
+                ttl,
+                allows_eviction,
+                ..
+            } => {
                 let names = Names::new(locks, ["fence"].into_iter().chain(queue));
                 let keys: Vec<_> = keys.chain(names.iter()).collect();
                 let counter_ttl = self.counter_ttl(ttl);
                 let ttl = milliseconds(ttl);
                 let args: Vec<_> = [&*ttl, &*counter_ttl].into_iter().chain(owners).collect();
-                self.try_run(&scripts::ACQUIRE_MANY, &keys, &args).await
+                let attempting = Attempting {
+                    key: keys.first().copied(),
+                    allows_eviction,
+                    is_native: false,
+                };
+                self.try_run_as(&scripts::ACQUIRE_MANY, &keys, &args, Some(attempting))
+                    .await
             }
             Kind::Release { publish } => {
                 let queues = Names::new(locks.clone(), queue.into_iter());

@@ -26,7 +26,7 @@ impl<C: Client> Backend<C> {
         let mut keys = vec![key.as_str(), &fence];
         keys.extend(queue.as_deref());
         let args = [if self.has_clock() { "clock" } else { "" }];
-        let reply = self.run_in_order(&scripts::DETAILS, &keys, 2, &args);
+        let reply = self.run_in_order(&scripts::DETAILS, &keys, 2, &args, None);
         parse(&reply.await?, &fence)
     }
 }

@@ -12,8 +12,8 @@ use lock_core::backend::{
 
 use super::Backend;
 use crate::driver::Client;
-use crate::locks::scripts;
-use crate::reply::Reply;
+use crate::errors::EVICTION_ADVICE;
+use crate::topology::facts::{Eviction, Facts};
 
 /// The ttl of the locks that are acquired to test the permissions.
 const TTL: Duration = Duration::from_secs(10);
@@ -36,48 +36,75 @@ impl<C: Client> Backend<C> {
         let unchecked = Self {
             acl_checked: Arc::default(),
             is_unordered: Arc::default(),
+            // Eviction has a finding of its own.
+            allows_eviction: true,
             ..self.clone()
         };
         findings.push(boxed(unchecked.diagnose_rights(key)).await);
         let servers = self.servers().await.unwrap_or_else(|_| vec![self.clone()]);
-        let mut evictions = join_all(servers.iter().map(Self::diagnose_eviction).map(boxed)).await;
-        evictions.sort_by_key(|finding| finding.verdict != Verdict::Passed);
-        findings.extend(evictions.pop());
-        if !self.is_native() {
-            findings.extend(
-                join_all(servers.iter().map(Self::diagnose_server).map(boxed))
-                    .await
-                    .concat(),
-            );
+        let facts = join_all(servers.iter().map(|server| boxed(self.facts_of(server)))).await;
+        let reports = servers.iter().zip(&facts);
+        let evictions = reports
+            .clone()
+            .map(|(server, facts)| self.diagnose_eviction(server, facts));
+        findings.extend(evictions.max_by_key(|finding| match finding.verdict {
+            Verdict::Passed => 0,
+            Verdict::Unknown => 1,
+            _ => 2,
+        }));
+        for (server, facts) in reports {
+            findings.extend(facts.iter().flat_map(|facts| server.diagnose_server(facts)));
         }
         findings
     }
 
-    async fn diagnose_server(&self) -> Vec<Finding> {
-        let Ok(Ok(Reply::List(flaws))) = self.try_run(&scripts::PERSISTENCE, &[], &[]).await else {
-            return Vec::new();
-        };
-        let forgets = format!(
-            "{self} has no append-only file, so after a restart a lock can get a second holder, \
-             and a job that is done can run again"
-        );
-        let warning = |topic, text, advice| Finding::new(topic, Verdict::Warning, text, advice);
-        let warnings = [
-            warning(
-                "durability",
-                forgets,
-                "set appendonly yes and appendfsync always; to protect only a leader, use \
-                 `with_takeover_delay` or --takeover-delay",
-            ),
-            warning(
-                "limits",
-                format!("{self} is out of memory"),
-                "delete data, or raise maxmemory",
-            ),
-        ];
-        let all = flaws.iter().zip(warnings);
-        all.filter_map(|(flaw, it)| matches!(flaw, Reply::Number(1)).then_some(it))
-            .collect()
+    fn diagnose_eviction(&self, server: &Self, facts: &Result<Facts, BackendError>) -> Finding {
+        const HIDDEN: &str = "the server does not report whether it evicts locks";
+        const LOOK_UP: &str =
+            "check in the settings of the server or service that maxmemory-policy is noeviction";
+        let finding = |verdict, text: &str, advice| Finding::new("eviction", verdict, text, advice);
+        match facts.as_ref().map(|facts| &facts.eviction) {
+            Ok(Eviction::Never) => Finding::passed("eviction", "the server evicts no locks"),
+            Ok(Eviction::Policy(policy)) => {
+                let text = format!(
+                    "with {policy}, {server} evicts locks when it runs out of memory, so a lock \
+                     can get a second holder"
+                );
+                if self.allows_eviction {
+                    let advice = "set maxmemory-policy noeviction, or keep the locks on a server \
+                                  of their own";
+                    finding(Verdict::Warning, &text, advice)
+                } else {
+                    finding(Verdict::Failed, &text, EVICTION_ADVICE)
+                }
+            }
+            Ok(Eviction::Denied) => {
+                let advice = "check that maxmemory-policy is noeviction, or give the user +info \
+                              so that the client can read the policy";
+                finding(Verdict::Unknown, HIDDEN, advice)
+            }
+            Ok(Eviction::Hidden) => finding(Verdict::Unknown, HIDDEN, LOOK_UP),
+            Err(error) => finding(Verdict::Unknown, &error.to_string(), LOOK_UP),
+        }
+    }
+
+    fn diagnose_server(&self, facts: &Facts) -> Vec<Finding> {
+        let mut findings = Vec::new();
+        if facts.lacks_append_only_file {
+            let text = format!(
+                "{self} has no append-only file, so after a restart a lock can get a second \
+                 holder, and a job that is done can run again"
+            );
+            let advice = "set appendonly yes and appendfsync always; to protect only a leader, use \
+                          `with_takeover_delay` or --takeover-delay";
+            findings.push(Finding::new("durability", Verdict::Warning, text, advice));
+        }
+        if facts.is_out_of_memory {
+            let text = format!("{self} is out of memory");
+            let advice = "delete data, or raise maxmemory";
+            findings.push(Finding::new("limits", Verdict::Warning, text, advice));
+        }
+        findings
     }
 
     async fn diagnose_rights(&self, key: &LockKey) -> Finding {

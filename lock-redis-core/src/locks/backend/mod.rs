@@ -3,6 +3,7 @@
 mod batches;
 mod details;
 mod diagnosis;
+mod facts;
 mod operations;
 mod queue;
 mod renewals;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
+use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
 use crate::driver::Client;
@@ -22,6 +24,7 @@ use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
 use crate::locks::scripts;
 use crate::topology::Deployment;
+use crate::topology::connection::Attempting;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
 
@@ -39,6 +42,8 @@ pub struct Backend<C: Client> {
     /// Whether releases publish a message.
     publishes_wakeups: bool,
     survives_restart: bool,
+    /// Whether a server that may evict locks gets attempts.
+    allows_eviction: bool,
     /// Set if native commands are used instead of scripts.
     native: Option<Arc<Native<C>>>,
     /// Set if replicas must acknowledge a grant before it counts.
@@ -103,6 +108,7 @@ impl<C: Client> Backend<C> {
 
     fn new(deployment: Arc<Deployment<C>>) -> Self {
         Self {
+            allows_eviction: deployment.settings().allow_eviction,
             deployment,
             wakeups: None,
             publishes_wakeups: true,
@@ -145,6 +151,13 @@ impl<C: Client> Backend<C> {
         self
     }
 
+    /// Takes locks also on a server that may evict them.
+    #[must_use]
+    pub const fn allow_eviction(mut self) -> Self {
+        self.allows_eviction = true;
+        self
+    }
+
     /// Sets how long a fencing counter outlives its lock.
     #[must_use]
     pub const fn with_counter_lifetime(mut self, lifetime: Duration) -> Self {
@@ -162,9 +175,15 @@ impl<C: Client> Backend<C> {
         self
     }
 
-    /// Connects immediately, to check that connecting works.
+    /// Connects immediately, to check that connecting works and that no server may evict locks.
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
-        self.deployment.connect().await
+        self.deployment.connect().await?;
+        let attempting = Attempting {
+            key: None,
+            allows_eviction: self.allows_eviction,
+            is_native: self.is_native(),
+        };
+        boxed(self.deployment.inspect(attempting)).await
     }
 
     pub(crate) const fn is_native(&self) -> bool {

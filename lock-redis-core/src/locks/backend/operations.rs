@@ -62,7 +62,7 @@ impl<C: Client> Backend<C> {
                 publish,
                 subscribes: self.wakeups.is_some(),
             };
-            return boxed(native.try_acquire(request, &check)).await;
+            return boxed(native.try_acquire(request, &check, self.attempting(request))).await;
         }
         let (owner, ttl) = (request.owner.expose(), milliseconds(request.ttl));
         let counter_ttl = self.counter_ttl(request.ttl);
@@ -105,7 +105,13 @@ impl<C: Client> Backend<C> {
             &all
         };
         let unanswered = self.leave_unless_answered(key, waiter.as_ref());
-        let reply = self.run_in_order(&scripts::ACQUIRE, keys, 2, args);
+        let reply = self.run_in_order(
+            &scripts::ACQUIRE,
+            keys,
+            2,
+            args,
+            Some(self.attempting(request)),
+        );
         let reply = match reply.await {
             Err(error) if is_unsettled => return Err(after_unsettled_attempt(error)),
             reply => reply?,

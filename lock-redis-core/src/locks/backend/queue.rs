@@ -20,6 +20,7 @@ use crate::locks::keys;
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
+use crate::topology::connection::Attempting;
 
 /// The holder limit that the scripts use for readers.
 const UNLIMITED: u32 = 1_000_000_000;
@@ -222,15 +223,16 @@ impl<C: Client> Backend<C> {
         keys: &[&str],
         needed: usize,
         args: &[&str],
+        attempting: Option<Attempting<'_>>,
     ) -> Result<Reply, BackendError> {
-        let mut reply = self.try_run(script, keys, args).await?;
+        let mut reply = self.try_run_as(script, keys, args, attempting).await?;
         if self.is_cluster()
             && let Err(refusal) = &reply
             && refusal.is_split()
             && let Some((others, [_, ..])) = keys.split_at_checked(needed)
         {
             let is_resent = refusal.may_be_resent();
-            let sent = boxed(self.try_run(script, others, args)).await;
+            let sent = boxed(self.try_run_as(script, others, args, attempting)).await;
             reply = after_refusal(is_resent, sent)?;
         }
         reply.map_err(|failure| self.request_failed(&failure))
@@ -251,7 +253,7 @@ impl<C: Client> Backend<C> {
             .transpose()?;
         let keys = [Some(key.as_str()), queue.as_deref(), fence.as_deref()];
         let keys: Vec<_> = keys.into_iter().flatten().collect();
-        let reply = self.run_in_order(&scripts::RELEASE, &keys, 1, args);
+        let reply = self.run_in_order(&scripts::RELEASE, &keys, 1, args, None);
         let released = ScriptReply::parse_ownerships(&reply.await?, 1).pop();
         released.unwrap_or_else(|| Err(unexpected_reply()))
     }

@@ -13,7 +13,7 @@ use crate::locks::keys;
 use crate::locks::scripts::Script;
 use crate::reply::Reply;
 use crate::topology::Dispatch;
-use crate::topology::connection::not_sent;
+use crate::topology::connection::{Attempting, not_sent};
 
 impl<C: Client> Backend<C> {
     /// Runs a script by its digest, and falls back to its source if the server does not know the
@@ -36,6 +36,17 @@ impl<C: Client> Backend<C> {
         keys: &[&str],
         args: &[&str],
     ) -> Result<Result<Reply, Failure>, BackendError> {
+        self.try_run_as(script, keys, args, None).await
+    }
+
+    /// Like [`try_run`](Self::try_run), for a script that may be an attempt.
+    pub(super) async fn try_run_as(
+        &self,
+        script: &Script,
+        keys: &[&str],
+        args: &[&str],
+        attempting: Option<Attempting<'_>>,
+    ) -> Result<Result<Reply, Failure>, BackendError> {
         let count = argument(keys.len());
         let mut command =
             Vec::with_capacity(keys.len().saturating_add(args.len()).saturating_add(3));
@@ -43,16 +54,34 @@ impl<C: Client> Backend<C> {
         command.extend(keys);
         command.extend(args);
         let key = keys.first().copied().unwrap_or_default();
-        let mut reply = self.deployment.send_script(key, &command).await?;
+        let mut reply = self
+            .deployment
+            .send_script(key, &command, attempting)
+            .await?;
         if let Err(refusal) = &reply
             && refusal.is_no_script()
         {
             let is_resent = refusal.may_be_resent();
             command.splice(..2, ["EVAL", &script.source]);
-            let sent = self.deployment.send_script(key, &command).await;
+            let sent = self.deployment.send_script(key, &command, attempting).await;
             reply = after_refusal(is_resent, sent)?;
         }
         Ok(reply.map_err(|failure| failure.about(keys)))
+    }
+
+    /// What `request` needs of its server.
+    ///
+    /// A server that may evict still serves the holders of locks. So it accepts a hand-over, and a
+    /// helper key such as the record of a job's success: without that record, the job would run
+    /// again.
+    pub(super) fn attempting<'a>(&self, request: &AcquireRequest<'a>) -> Attempting<'a> {
+        Attempting {
+            key: Some(request.key.as_str()),
+            allows_eviction: self.allows_eviction
+                || request.from.is_some()
+                || request.key.__is_helper(),
+            is_native: self.is_native(),
+        }
     }
 
     /// Whether a plain `SET` is enough for this attempt: it needs no fencing token, no place in the
@@ -78,7 +107,12 @@ impl<C: Client> Backend<C> {
         keys::check_prefix(request.key)?;
         let (key, ttl) = (request.key.as_str(), milliseconds(request.ttl));
         let set = [vec!["SET", key, request.owner.expose(), "NX", "PX", &ttl]];
-        let replies = self.deployment.send_all(key, &set, Dispatch::Sequential);
+        let replies = self.deployment.send_all(
+            key,
+            &set,
+            Dispatch::Sequential,
+            Some(self.attempting(request)),
+        );
         let reply = replies.await?.into_iter().next();
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
@@ -89,7 +123,7 @@ impl<C: Client> Backend<C> {
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
         self.deployment
-            .send_all("", commands, Dispatch::Independent)
+            .send_all("", commands, Dispatch::Independent, None)
             .await
     }
 

@@ -126,7 +126,10 @@ impl<C: Client> WaitBatcher<C> {
         let writes = writes.map(|(index, request)| write(&request.grant, Some(index) == loader));
         let commands: Vec<_> = writes.chain([vec!["WAIT", &min, &milliseconds]]).collect();
         let key = longest.grant.key.as_str();
-        let mut replies = self.deployment.send_all(key, &commands, dispatch).await?;
+        let mut replies = self
+            .deployment
+            .send_all(key, &commands, dispatch, None)
+            .await?;
 
         let waited = replies.pop().filter(|_| replies.len() == requests.len());
         let waited = waited.ok_or_else(unexpected_reply)?;

@@ -93,11 +93,10 @@ scripts! {
     DETAILS: "constants", "prelude", "counter", "busy", "each_holder", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
-    ROLE: "role";
+    ROLE: "info", "role";
 
-    /// No keys, no arguments.
-    EVICTION: "eviction";
-    PERSISTENCE: "persistence";
+    /// KEYS: optionally a lock, which only leads the script to that lock's server. No arguments.
+    FACTS: "info", "facts";
 }
 
 /// How many locks one call acquires or releases. A larger batch would barely reduce the server's

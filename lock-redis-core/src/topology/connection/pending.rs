@@ -17,7 +17,7 @@ use crate::topology::server::Server;
 /// up.
 pub(super) struct PendingReply<'a, C: Client> {
     managed: &'a ManagedConnection<C>,
-    pub(super) open: &'a Arc<OpenConnection<C>>,
+    open: &'a Arc<OpenConnection<C>>,
     /// `None` once the request is finished.
     reply: Option<kit::PendingReply<'a, Server<C>>>,
     /// Whether there was no reply since a long idle period.

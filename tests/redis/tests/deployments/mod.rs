@@ -4,6 +4,7 @@
 mod by_url;
 mod cluster;
 mod cut_off;
+mod eviction;
 mod native;
 mod quorum;
 mod replicas;

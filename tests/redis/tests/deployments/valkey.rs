@@ -1,28 +1,8 @@
 //! Locks on Valkey.
 
-use lock_testkit::server::Program;
-
 use crate::setups::valkey::*;
 use crate::support::fixture::Deployment;
 use crate::support::*;
-
-#[tokio::test]
-async fn a_server_says_whether_it_may_evict_locks() {
-    if !Program::Valkey.is_here() {
-        return;
-    }
-    let evicting = ["--maxmemory", "100mb", "--maxmemory-policy", "volatile-lru"];
-    let server = Valkey::options().with_args(evicting).start();
-    server.add_user("least", "pw", LEAST_RIGHTS);
-    for (url, answer) in [
-        (server.url(), Some(true)),
-        (server.url_for("least", "pw"), None),
-    ] {
-        let backend = connected(url).await;
-        assert_eq!(backend.may_evict().await.unwrap(), answer);
-    }
-    assert_eq!(refusals(&server), Vec::<String>::new());
-}
 
 /// Its scripts, redirections and messages in a cluster are those of Redis.
 mod cluster {

@@ -11,7 +11,7 @@ pub use lock_fred::{FredBackend as Backend, FredBackendBuilder as BackendBuilder
 /// Commands that the client sends on each new connection, and that may be rejected.
 pub const ASKED_WHEN_CONNECTING: [&str; 2] = ["client|id", "info"];
 
-/// The permissions for these commands.
+/// The permissions for these commands, and for the inspection of the server.
 pub const RIGHTS_TO_ASK: &str = "+client|id +info";
 
 /// URLs for [`external`] with these credentials and this address.

@@ -5,8 +5,8 @@ pub use lock_redis::{RedisBackend as Backend, RedisBackendBuilder as BackendBuil
 /// Commands that the client sends on each new connection, and that may be rejected.
 pub const ASKED_WHEN_CONNECTING: [&str; 0] = [];
 
-/// The permissions for these commands.
-pub const RIGHTS_TO_ASK: &str = "";
+/// The permissions for these commands, and for the inspection of the server.
+pub const RIGHTS_TO_ASK: &str = "+info";
 
 /// URLs for [`external`] with these credentials and this address.
 pub fn configured(rest: &str) -> Vec<String> {

@@ -1,12 +1,22 @@
 //! Servers that may evict locks.
 
+use futures_util::future::join_all;
+use lock_core::ForceRelease as _;
+use lock_core::backend::force::Verdict;
+
 use crate::support::*;
 
+fn lazy(url: impl AsRef<str>) -> Backend {
+    patient(Backend::builder(url)).connect_lazy().unwrap()
+}
+
+fn evicting_server() -> RedisServer {
+    server_with_eviction("100mb", "volatile-lru")
+}
+
 #[tokio::test]
-async fn a_server_says_whether_it_may_evict_locks() {
-    if !has_redis_7() {
-        return;
-    }
+async fn connecting_fails_if_the_server_has_a_limit_and_an_evicting_policy() {
+    let server = RedisServer::start();
     for (limit, policy, evicts) in [
         ("100mb", "noeviction", false),
         ("100mb", "allkeys-lru", true),
@@ -15,52 +25,206 @@ async fn a_server_says_whether_it_may_evict_locks() {
         // Without a limit nothing is ever evicted.
         ("0", "allkeys-lru", false),
     ] {
-        let server = server_with_eviction(limit, policy);
+        set_eviction(&server, limit, policy);
         for url in [server.url(), format!("{}?protocol=resp2", server.url())] {
-            let backend = connected(url).await;
-            let answer = backend.may_evict().await.unwrap();
-            assert_eq!(answer, Some(evicts), "{limit} {policy}");
+            assert_eq!(lazy(&url).may_evict().await.unwrap(), Some(evicts));
+            let error = patient(Backend::builder(url)).connect().await.err();
+            assert_eq!(error.is_some(), evicts, "{limit} {policy}: {error:?}");
+            if let Some(error) = error {
+                for part in [policy, "noeviction", "allow_eviction=true"] {
+                    assert_error(&error, BackendErrorKind::Permanent, part);
+                }
+            }
         }
     }
 }
 
 #[tokio::test]
-async fn may_evict_sends_nothing_that_the_user_may_not_send() {
-    if !has_redis_7() {
-        return;
+async fn no_kind_of_attempt_is_granted_until_the_policy_is_corrected() {
+    let server = evicting_server();
+    let backend = external(&server.url());
+    let (key, mine) = (key("k"), owner());
+    // The first grant of a backend enables its shortcuts: batches, and a plain `SET`.
+    take(&backend, &key.__helper("done1").unwrap(), &mine).await;
+    let plain = AcquireRequest::new(&key, &mine, TTL);
+    for request in [plain, plain.without_tokens(), plain.with_at_most(2)] {
+        for answer in join_all([request; 3].map(|request| backend.try_acquire(request))).await {
+            assert_error(
+                &answer.unwrap_err(),
+                BackendErrorKind::Transient,
+                "volatile-lru",
+            );
+        }
     }
-    let server = server_with_eviction("100mb", "allkeys-lru");
-    for (user, more, answer) in [("least", "", None), ("more", " +info", Some(true))] {
-        server.add_user(user, "pw", &format!("{LEAST_RIGHTS}{more}"));
-        let backend = connected(server.url_for(user, "pw")).await;
-        assert_eq!(backend.may_evict().await.unwrap(), answer, "{user}");
-    }
-    assert_eq!(refusals(&server), Vec::<String>::new());
+    assert!(!exists(&server, "k"));
+    let waiting = start_waiter(Locks::new(backend).with_options(lasting()).lock("k"));
+    sleep(50 * MS).await;
+    set_eviction(&server, "100mb", "noeviction");
+    is_served(waiting).await;
 }
 
 #[tokio::test]
-async fn without_an_answer_it_is_unknown_whether_locks_may_be_evicted() {
-    let server = server_with_eviction("100mb", "allkeys-lru");
-    // ElastiCache Serverless rejects scripts without a key, and so do proxies that choose the
-    // server by the key.
-    let proxy = Proxy::start(server.port()).await;
-    let refused = "-ERR Lua scripts without any input keys are not supported.\r\n";
-    let scripts = proxy.on(Match::script(|keys, _| keys.is_empty())).always();
-    drop(scripts.action(Action::inject(refused)));
-    let native = patient(Backend::builder(server.url())).with_native_commands();
-    for backend in [
-        connected(proxy.url()).await,
-        native.connect().await.unwrap(),
-    ] {
-        assert_eq!(backend.may_evict().await.unwrap(), None);
+async fn a_new_policy_stops_only_new_locks() {
+    let (server, backend) = server_and_client().await;
+    let (held, first, second) = (key("held"), owner(), owner());
+    take(&backend, &held, &first).await;
+    set_eviction(&server, "100mb", "volatile-lru");
+    jump_ahead(61 * SECOND).await;
+    let error = attempt(&backend, &key("new"), &first).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+
+    still_held(renew(&backend, &held, &first, TTL, Renew::Exactly).await);
+    let hand_over = AcquireRequest::new(&held, &second, TTL).with_from(Some(&first));
+    granted(backend.try_acquire(hand_over).await);
+    // A job records its success in these keys.
+    let tagged = LockKey::with_prefix("{shop}:", "job").unwrap();
+    for job in [key("job"), prefixed("job"), key("a}b"), key("a{b"), tagged] {
+        for kind in ["done1", "success"] {
+            take(&backend, &job.__helper(kind).unwrap(), &owner()).await;
+        }
     }
-    assert_eq!(calls(&server, "evalsha"), 0);
+    assert!(backend.inspect(&held).await.unwrap().is_some());
+    still_held(backend.release(&held, &second).await);
+}
+
+#[tokio::test]
+async fn each_new_connection_is_inspected_once_and_no_renewal_waits_for_it() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let inspections = proxy.on(inspections()).count();
+    let (backend, mine) = (lazy(proxy.url()), owner());
+    let keys: Vec<_> = (0..20).map(|number| key(&format!("k{number}"))).collect();
+    join_all(keys.iter().map(|key| take(&backend, key, &mine))).await;
+    round_trip(&backend).await;
+    assert_eq!(inspections.count(), 1);
+
+    set_eviction(&server, "100mb", "volatile-lru");
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    eventually("a renewal", async || {
+        let renewed = renew(&backend, &keys[0], &mine, TTL, Renew::AtLeast).await;
+        renewed.is_ok()
+    })
+    .await;
+    assert_eq!(inspections.count(), 1);
+    let error = attempt(&backend, &key("new"), &mine).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+}
+
+/// The backend retries the attempt by itself, because the connection broke while it was idle.
+#[tokio::test]
+async fn a_retry_on_a_new_connection_is_refused_too() {
+    let (server, proxy, backend) = server_behind_proxy().await;
+    round_trip(&backend).await;
+    set_eviction(&server, "100mb", "volatile-lru");
+    jump_ahead(10 * SECOND).await;
+    drop(
+        proxy
+            .on(Match::acquire())
+            .action(Action::cut_before_forwarding()),
+    );
+    let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Unknown, "volatile-lru");
+    assert!(!exists(&server, "k"));
+}
+
+#[tokio::test]
+async fn an_inspection_without_a_result_lets_no_later_attempt_pass() {
+    let server = evicting_server();
+    server.add_user("locks", "pw", &format!("{LEAST_RIGHTS} +info"));
+    let proxy = Proxy::start(server.port()).await;
+    let backend = lazy(format!("redis://locks:pw@127.0.0.1:{}", proxy.port()));
+    let (allowed, mine) = (prefixed("k"), owner());
+
+    let error = attempt(&backend, &key("other"), &mine).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Permanent, "with_prefix");
+    let script_runs = Action::inject("-BUSY Redis is busy running a script.\r\n");
+    drop(proxy.on(inspections()).action(script_runs));
+    let error = attempt(&backend, &allowed, &mine).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "BUSY");
+    let gate = Gate::new();
+    let held = proxy.on(inspections()).action(Action::hold_request(&gate));
+    tokio::select! {
+        answer = attempt(&backend, &allowed, &mine) => panic!("{answer:?}"),
+        () = held.reach(1) => gate.open(),
+    }
+    let error = attempt(&backend, &allowed, &mine).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+}
+
+#[tokio::test]
+async fn the_check_fails_unless_eviction_is_allowed() {
+    let server = evicting_server();
+    let allowing = connected(format!("{}?allow_eviction=true", server.url())).await;
+    round_trip(&allowing).await;
+    round_trip(&external(&server.url()).allow_eviction()).await;
+    let builder = patient(Backend::builder(server.url())).allow_eviction();
+    round_trip(&builder.connect().await.unwrap()).await;
+    for (backend, verdict) in [
+        (lazy(server.url()), Verdict::Failed),
+        (allowing, Verdict::Warning),
+    ] {
+        let findings = backend.diagnose(&key("check")).await;
+        let verdict_of = |topic| {
+            findings
+                .iter()
+                .find(|finding| finding.topic == topic)
+                .unwrap()
+                .verdict
+        };
+        assert_eq!(verdict_of("eviction"), verdict);
+        assert_eq!(verdict_of("rights"), Verdict::Passed);
+    }
+}
+
+#[tokio::test]
+async fn connecting_needs_no_answer_to_the_inspection() {
+    let server = evicting_server();
+    let proxy = Proxy::start(server.port()).await;
+    // twemproxy closes the connection on a script without a key.
+    let without_key = proxy.on(Match::script(|keys, _| keys.is_empty())).always();
+    drop(without_key.action(Action::cut_before_forwarding()));
+    let backend = connected(proxy.url()).await;
+    let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+
+    proxy.clear();
+    let gate = Gate::new();
+    let held = proxy.on(inspections()).action(Action::hold_request(&gate));
+    let connecting = patient(Backend::builder(proxy.url())).connect();
+    let time_passes = async {
+        held.reach(1).await;
+        jump_ahead(21 * SECOND).await;
+    };
+    tokio::join!(connecting, time_passes).0.unwrap();
+}
+
+#[tokio::test]
+async fn a_user_who_may_not_ask_gets_locks() {
+    let server = evicting_server();
+    server.add_user("least", "pw", LEAST_RIGHTS);
+    let backend = connected(server.url_for("least", "pw")).await;
+    take(&backend, &prefixed("k"), &owner()).await;
+    assert_eq!(backend.may_evict().await.unwrap(), None);
+    assert!(!refusals(&server).contains(&"info".to_owned()));
+}
+
+#[tokio::test]
+async fn a_server_that_rejects_the_inspection_grants_locks_and_is_not_asked_for_each() {
+    let server = evicting_server();
+    let proxy = Proxy::start(server.port()).await;
+    let rejection = Action::inject("-ERR this script is not supported\r\n");
+    let inspections = proxy.on(inspections()).always().action(rejection);
+    let backend = lazy(proxy.url());
+    round_trip(&backend).await;
+    assert_eq!((inspections.count(), proxy.connections()), (1, 1));
+    assert_eq!(backend.may_evict().await.unwrap(), None);
 }
 
 #[tokio::test]
 async fn an_evicted_lock_is_lost_at_its_next_renewal() {
     let server = server_with_eviction("3mb", "allkeys-lru");
-    let lock = renewed_often(locks(&server).await).lock("k");
+    let backend = connected(format!("{}?allow_eviction=true", server.url())).await;
+    let lock = renewed_often(Locks::new(backend)).lock("k");
     let guard = lock.acquire().await.unwrap();
     let value = "x".repeat(100_000);
     let mut n = 0;

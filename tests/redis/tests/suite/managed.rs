@@ -90,9 +90,6 @@ async fn the_eviction_policy_is_unknown_if_scripts_may_not_call_info() {
 
 #[tokio::test]
 async fn the_check_advises_the_permission_for_info_to_a_user_who_lacks_it() {
-    if !has_redis_7() {
-        return;
-    }
     let server = RedisServer::start();
     server.add_user("locks", "pw", "~* &* +@all -info");
     let backend = connected(server.url_for("locks", "pw")).await;
@@ -233,7 +230,7 @@ async fn a_question_about_rights_that_fails_for_an_unknown_reason_refuses_no_loc
     let writer = busy(attempt(&backend, &key, &owner()).await);
     assert!(writer.place.is_some(), "waiters are still served in order");
     still_held(backend.release(&key, &mine).await);
-    assert_eq!(backend.may_evict().await.unwrap(), None);
+    assert_eq!(backend.may_evict().await.unwrap(), Some(false));
 }
 
 /// Scripts cannot ask for the user's permissions, and errors in them have no codes.

@@ -19,3 +19,4 @@ mod urls;
 mod wakeups;
 mod warnings;
 mod wire;
+mod writable_replica;

@@ -77,7 +77,7 @@ async fn one_attempt_is_one_command_and_so_is_a_release() {
     take(&backend, &key, &mine).await;
     backend.release(&key, &mine).await.unwrap();
     backend.inspect(&key).await.unwrap();
-    assert_eq!(scripts(&server), (3, 3), "cold");
+    assert_eq!(scripts(&server), (3, 4), "cold, with the inspection");
     server.cli(&["CONFIG", "RESETSTAT"]);
     for _ in 0..10 {
         take(&backend, &key, &mine).await;

@@ -79,5 +79,9 @@ pub fn refusals(server: &RedisServer) -> Vec<String> {
         // Before Redis 7 the log has the command without its subcommand.
         refused.retain(|object| object != asked && !asked.starts_with(&format!("{object}|")));
     }
+    if server.is_before_redis_7() {
+        // The inspection cannot ask for its permission there.
+        refused.retain(|object| object != "info");
+    }
     refused
 }

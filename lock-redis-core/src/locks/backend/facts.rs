@@ -1,0 +1,56 @@
+//! Asks a server for its facts, for callers that want to know them. Attempts use those that their
+//! connection has: see `topology/admission.rs`.
+
+use lock_core::backend::kit::boxed;
+use lock_core::backend::{BackendError, LockKey, Role};
+
+use super::Backend;
+use crate::driver::Client;
+use crate::errors::{reports_demotion, unexpected_reply};
+use crate::locks::scripts;
+use crate::reply::Reply;
+use crate::topology::connection::facts_command;
+use crate::topology::facts::{Eviction, Facts};
+
+impl<C: Client> Backend<C> {
+    /// See [`LockBackend::role`](lock_core::LockBackend::role).
+    pub async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        // The channel's name is never used as a key, and the user's permissions cover it.
+        let (unused_key, _) = self.wake(key)?;
+        let reply = match boxed(self.try_run(&scripts::ROLE, &[&unused_key], &[])).await? {
+            Ok(reply) => reply,
+            Err(failure) if failure.is_missing_command() => Reply::Nil,
+            Err(failure) => return Err(self.request_failed(&failure)),
+        };
+        let run_id = Facts::from_reply(&reply).and_then(|facts| facts.run_id);
+        let server_id = run_id.or_else(|| self.peer());
+        Ok(Role::new(reports_demotion(&reply), server_id))
+    }
+
+    /// Whether the server has a `maxmemory` and a policy other than `noeviction`. Returns `None` if
+    /// the server does not report these settings.
+    ///
+    /// # Errors
+    ///
+    /// The same as those of [`inspect`](Self::inspect).
+    pub async fn may_evict(&self) -> Result<Option<bool>, BackendError> {
+        Ok(match self.facts_of(self).await?.eviction {
+            Eviction::Never => Some(false),
+            Eviction::Policy(_) => Some(true),
+            Eviction::Denied | Eviction::Hidden => None,
+        })
+    }
+
+    /// The facts about `server`, which is this backend or one of its [`servers`](Self::servers).
+    pub(super) async fn facts_of(&self, server: &Self) -> Result<Facts, BackendError> {
+        let command = [facts_command(None, self.is_native())];
+        let reply = boxed(server.send_plain(&command)).await?.pop();
+        match reply.ok_or_else(unexpected_reply)? {
+            Ok(reply) => Facts::from_reply(&reply).ok_or_else(unexpected_reply),
+            Err(failure) if failure.rejects_only_this_command() => {
+                Ok(Facts::from_rejection(&failure))
+            }
+            Err(failure) => Err(server.request_failed(&failure)),
+        }
+    }
+}

@@ -1,0 +1,5 @@
+-- Reads: report.
+-- Sets: nothing.
+--
+-- Returns the report of info.lua.
+return report
