@@ -10,6 +10,10 @@ mod tests;
 
 use std::sync::LazyLock;
 
+/// The first line of each script. On Dragonfly, it replaces the server's `default_lua_flags` with
+/// none, so that `disable-atomicity` does not apply. For other servers it is a comment.
+const DRAGONFLY_FLAGS: &str = "--!df flags=";
+
 /// A script, and the digest by which a server finds it in its script cache.
 pub(crate) struct Script {
     pub(crate) source: String,
@@ -21,6 +25,7 @@ impl Script {
     fn new(parts: &[&str]) -> Self {
         let lines = parts.iter().flat_map(|part| part.lines());
         let code = lines.filter(|line| !line.is_empty() && !line.trim_start().starts_with("--"));
+        let code = std::iter::once(DRAGONFLY_FLAGS).chain(code);
         let source: String = code.flat_map(|line| [line, "\n"]).collect();
         let sha1 = sha1_smol::Sha1::from(&source).digest().to_string();
         Self { source, sha1 }

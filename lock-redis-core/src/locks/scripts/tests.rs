@@ -99,3 +99,11 @@ fn the_header_of_each_part_is_true() {
         assert_eq!(reads, declared(text, "Reads"), "{part}");
     }
 }
+
+/// Dragonfly reads the flags only from the first line, and needs white space after them.
+#[test]
+fn each_script_resets_the_default_flags_of_dragonfly() {
+    for (script, _) in ALL {
+        assert!(script.source.starts_with("--!df flags=\n"));
+    }
+}
