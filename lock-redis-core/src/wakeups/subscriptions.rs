@@ -121,8 +121,8 @@ impl<C: Client> Task<C> {
         }
     }
 
-    /// Fails all commands with `error` until the next connection attempt. Ends the task if there
-    /// are no waiters.
+    /// Fails all commands with `error` until the next connection attempt. Then wakes the waiters,
+    /// or ends the task if there are none.
     async fn reject_while_disconnected(&mut self, error: &BackendError) -> ControlFlow<()> {
         let sleep = tokio::time::sleep(self.backoff.next_pause());
         tokio::pin!(sleep);
@@ -137,10 +137,9 @@ impl<C: Client> Task<C> {
         }
         match self.registry.upgrade() {
             Some(registry) if !registry.forget_idle_task() => {
-                if self.node.is_some() {
-                    // Another node may have taken over. Waiters that are woken find out.
-                    registry.waiters.wake_all();
-                }
+                // The waiters may have missed a release. A server at `maxclients` still serves
+                // their open connection, and in a cluster another node may have taken over.
+                registry.waiters.wake_all();
                 Continue(())
             }
             _ => Break(()),

@@ -1,5 +1,7 @@
 //! Subscriptions and wake-ups, as the server sees them.
 
+use std::io::Write as _;
+use std::net::TcpStream;
 use std::sync::Arc;
 
 use crate::support::*;
@@ -118,6 +120,24 @@ async fn subscriptions_are_refused_while_the_server_is_down_and_restored_later()
     take_and_release(&backend, &a).await;
     soon("the release", before.notified()).await;
     wakeups.subscribe(&b, None).await.unwrap();
+}
+
+/// The connection for commands still works, so a waiter that is woken can take the lock.
+#[tokio::test]
+async fn waiters_are_woken_for_as_long_as_the_server_accepts_no_subscriber() {
+    for protocol in ["resp2", "resp3"] {
+        let server = RedisOptions::new().with_password("pw").start();
+        let backend = connected(format!("{}?protocol={protocol}", server.url())).await;
+        let mut wakeup = subscribe(&backend, &key("k")).await;
+        // Both commands need one connection, because the server accepts no other after the first.
+        let mut operator = TcpStream::connect(("127.0.0.1", server.port())).unwrap();
+        let commands = b"AUTH pw\r\nCONFIG SET maxclients 1\r\nCLIENT KILL TYPE pubsub\r\n";
+        operator.write_all(commands).unwrap();
+        for _ in 0..4 {
+            soon("a wake-up, to be safe", wakeup.notified()).await;
+        }
+        take(&backend, &key("k"), &owner()).await;
+    }
 }
 
 #[tokio::test]
