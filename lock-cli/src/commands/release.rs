@@ -165,10 +165,12 @@ async fn force_lock(
     if is_selective(condition) {
         return server.force_release_if(key, condition).await;
     }
-    let forced = if condition.deletes_data {
-        server.force_release(key).await?
-    } else {
-        server.force_release_unless_data(key).await?
+    // Not every store has `force_release_if`, but each one that reports data does.
+    let forced = match server.force_release(key).await {
+        Err(error) if condition.deletes_data && is_data(&error) => {
+            return server.force_release_if(key, condition).await;
+        }
+        forced => forced?,
     };
     Ok(forced.map_or(ForceOutcome::Free, |forced| {
         ForceOutcome::Released(ForcedHolders::new(vec![forced.holder], 0, forced.fencing))
@@ -184,19 +186,26 @@ fn is_conflict(error: &BackendError) -> bool {
     error.kind() == BackendErrorKind::Conflict
 }
 
+/// Whether the key holds a value that only `--delete-data` deletes.
+fn is_data(error: &BackendError) -> bool {
+    error.known_cause() == Some(BackendErrorCause::Data)
+}
+
 /// Converts a store error. A conflict error only describes the stored value, so this adds the
 /// context and advice.
 fn failure(key: &LockKey, error: BackendError) -> Failure {
     if !is_conflict(&error) {
         return error.into();
     }
-    let insisting = if error.known_cause() == Some(BackendErrorCause::Data) {
-        ". If the key really holds a lock, add --delete-data to delete it"
+    let (value, insisting) = if is_data(&error) {
+        // The store's own advice is for programs.
+        let insisting = ". If it is another library's lock, add --delete-data to delete it";
+        (error.summary().to_owned(), insisting)
     } else {
-        ""
+        (error.to_string(), "")
     };
     Failure::usage(format!(
-        "the key {key} holds {error}, which looks like application data and was not deleted: \
+        "the key {key} holds {value}, which may be application data and was not deleted: \
          check --key and --prefix{insisting}"
     ))
 }

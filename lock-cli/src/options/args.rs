@@ -214,7 +214,7 @@ pub(crate) struct Release {
     #[arg(long, value_name = "N")]
     pub(crate) if_token: Option<u64>,
 
-    /// Also delete a string that looks like data: a JSON object or array, or more than 512 bytes
+    /// On Redis, also delete a string that fencelock did not write, such as another library's lock
     #[arg(long)]
     pub(crate) delete_data: bool,
 

@@ -471,8 +471,9 @@ The store compares and deletes atomically. If the lock is held, but no holder ma
 code is 75.
 
 On Redis, a key can also hold your application's data, for example if --prefix is missing. A string
-with a JSON object or array, or with more than 512 bytes, is only deleted with --delete-data. Values
-of other types are never deleted. In both cases, the exit code is 64.
+that fencelock did not write, or that has no expiry, is only deleted with --delete-data. That
+includes the lock of another library. Values of other types are never deleted. In both cases, the
+exit code is 64.
 
 On PostgreSQL, a transaction that has checked the lock blocks the next holder until it ends, and the
 exit code is 75. --end-transaction terminates its session. That requires the same database user, or

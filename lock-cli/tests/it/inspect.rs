@@ -209,15 +209,13 @@ fn a_forced_release_deletes_data_only_on_request() {
         String::from_utf8(output.stderr).unwrap()
     };
     let insisting = [&force[..], &["--delete-data"]].concat();
-    // Also with a byte order mark, and with half of an emoji, which parsers may refuse.
-    for data in [
-        r#"{"card": 4711}"#,
-        " [4711]\n",
-        &"4711".repeat(129),
-        "\u{feff}[4711]",
-        r#"["4711\ud83d"]"#,
+    for value in [
+        &["4711"][..],
+        &[r#"{"card": 4711}"#, "EX", "1000"],
+        // The lock of another library.
+        &["0b5c6e2a-4711-4f6e-9d3a-7e1f2a3b4c5d", "EX", "1000"],
     ] {
-        stage.server.cli(&["SET", "k", data, "EX", "1000"]);
+        stage.server.cli(&[&["SET", "k"], value].concat());
         let said = refusal(&force);
         assert!(
             said.contains("--prefix") && said.contains("--delete-data"),
@@ -226,15 +224,6 @@ fn a_forced_release_deletes_data_only_on_request() {
         assert!(said.contains("\"k\"") && !said.contains("4711"), "{said}");
         assert!(output(&stage, &insisting).starts_with("released"));
         assert!(!stage.is_held());
-    }
-    // Locks of other libraries, of which some have no expiry.
-    for lock in [
-        "1",
-        "{0b5c6e2a-1c1d-4f6e-9d3a-7e1f2a3b4c5d}",
-        &"x".repeat(512),
-    ] {
-        stage.server.cli(&["SET", "k", lock]);
-        assert!(output(&stage, &force).starts_with("released"), "{lock}");
     }
     stage.server.cli(&["HSET", "k", "a", "b"]);
     for arguments in [&force[..], &insisting] {

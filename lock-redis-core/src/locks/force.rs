@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use lock_core::Holder;
 use lock_core::backend::force::{ForceCondition, ForceOutcome, Forced, ForcedHolders};
-use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, LockKey, Ownership};
 use lock_core::fencing::FencingToken;
 
 use crate::driver::Client;
@@ -13,18 +14,17 @@ use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
 
+const CHECK_THE_KEY: &str = "check the key and its prefix, or call `force_release_if` with \
+    `deletes_data` to delete the value";
+
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).
     pub async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
-        self.force(key, "").await
-    }
-
-    /// See [`force_release_unless_data`](lock_core::ForceRelease::force_release_unless_data).
-    pub async fn force_release_unless_data(
-        &self,
-        key: &LockKey,
-    ) -> Result<Option<Forced>, BackendError> {
-        self.force(key, "unless data").await
+        let (reply, fence) = self.run_force(&scripts::FORCE, key, &[]).await?;
+        Ok(parse_holder(&reply, &fence)?.map(|mut holder| {
+            let fencing = holder.fencing.take();
+            Forced::new(holder, fencing)
+        }))
     }
 
     /// See [`ForceRelease::force_release_if`](lock_core::ForceRelease::force_release_if).
@@ -43,11 +43,7 @@ impl<C: Client> Backend<C> {
         let (label, token) = (label.unwrap_or_default(), token.unwrap_or_default());
         let conditions = [data, &label, &token];
         let (reply, fence) = self.run_force(&scripts::FORCE_IF, key, &conditions).await?;
-        let holder = |reply| match ScriptReply::parse(reply, &fence)? {
-            ScriptReply::Busy(holder) => Ok(Some(holder)),
-            ScriptReply::Owner(Ownership::Absent) => Ok(None),
-            _ => Err(unexpected_reply()),
-        };
+        let holder = |reply| parse_holder(reply, &fence);
         let Some([Reply::Number(others), Reply::Number(token), ended @ ..]) =
             reply.after_word("forced")
         else {
@@ -62,19 +58,6 @@ impl<C: Client> Backend<C> {
             usize::try_from(*others).unwrap_or_default(),
             token.map(FencingToken::new),
         )))
-    }
-
-    /// `condition` is the last argument of the script.
-    async fn force(&self, key: &LockKey, condition: &str) -> Result<Option<Forced>, BackendError> {
-        let (reply, fence) = self.run_force(&scripts::FORCE, key, &[condition]).await?;
-        match ScriptReply::parse(&reply, &fence)? {
-            ScriptReply::Busy(mut holder) => {
-                let fencing = holder.fencing.take();
-                Ok(Some(Forced::new(holder, fencing)))
-            }
-            ScriptReply::Owner(Ownership::Absent) => Ok(None),
-            _ => Err(unexpected_reply()),
-        }
     }
 
     /// Returns the reply of `script`, and the key of the fencing counter.
@@ -95,5 +78,19 @@ impl<C: Client> Backend<C> {
         let args = [&[channel.as_str(), publish, &counter_ttl], conditions].concat();
         let reply = self.run(script, &[key.as_str(), &fence], &args).await?;
         Ok((reply, fence))
+    }
+}
+
+/// Returns the holder in a reply, or `None` if the lock is free. `fence` is the key of the fencing
+/// counter.
+fn parse_holder(reply: &Reply, fence: &str) -> Result<Option<Holder>, BackendError> {
+    match ScriptReply::parse(reply, fence) {
+        Ok(ScriptReply::Busy(holder)) => Ok(Some(holder)),
+        Ok(ScriptReply::Owner(Ownership::Absent)) => Ok(None),
+        Ok(_) => Err(unexpected_reply()),
+        Err(error) if error.known_cause() == Some(BackendErrorCause::Data) => {
+            Err(error.with_advice(CHECK_THE_KEY))
+        }
+        Err(error) => Err(error),
     }
 }

@@ -78,16 +78,6 @@ macro_rules! public_traits {
                 $crate::boxed(self.0.force_release(key)).await
             }
 
-            async fn force_release_unless_data(
-                &self,
-                key: &::lock_core::backend::LockKey,
-            ) -> Result<
-                Option<::lock_core::backend::force::Forced>,
-                ::lock_core::backend::BackendError,
-            > {
-                $crate::boxed(self.0.force_release_unless_data(key)).await
-            }
-
             async fn force_release_if(
                 &self,
                 key: &::lock_core::backend::LockKey,

@@ -14,8 +14,8 @@ pub struct ForceCondition {
     /// Matches only if [`Holder::fencing`] is this number. The holders of a shared lock have the
     /// same one, and a hand-off does not change it.
     pub token: Option<FencingToken>,
-    /// Whether to delete a value that
-    /// [`force_release_unless_data`](super::ForceRelease::force_release_unless_data) would keep.
+    /// Whether to also delete a string on Redis that this library did not write, or that has no
+    /// expiry. It may be the lock of another library, or application data. Default: `false`.
     pub deletes_data: bool,
 }
 

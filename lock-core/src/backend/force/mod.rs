@@ -35,6 +35,11 @@ pub trait ForceRelease: LockBackend {
     /// 3. A value that is not a lock is a [`Conflict`](crate::BackendErrorKind::Conflict), and is
     ///    not changed. `force::force_does_not_delete_a_value_that_is_not_a_lock`
     ///
+    /// On Redis, a string counts as a lock only if it has this library's format and an expiry. Any
+    /// other string may be application data, so its conflict has the cause
+    /// [`Data`](crate::backend::BackendErrorCause::Data). To delete such a string, for example the
+    /// lock of another library, set [`ForceCondition::deletes_data`].
+    ///
     /// # Errors
     ///
     /// The same as for [`LockBackend::release`].
@@ -43,25 +48,6 @@ pub trait ForceRelease: LockBackend {
     ///
     /// If the future is dropped, the entry may or may not have been deleted.
     async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError>;
-
-    /// Like [`force_release`](Self::force_release), but keeps a value that is clearly application
-    /// data, for keys that a person has typed. On Redis, any string can be the lock of another
-    /// library. A JSON object or array, and a string of more than 512 bytes, are treated as data.
-    ///
-    /// # Errors
-    ///
-    /// As `force_release`. For such data, a [`Conflict`](crate::BackendErrorKind::Conflict) with a
-    /// message that begins with `a string`.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the entry may or may not have been deleted.
-    async fn force_release_unless_data(
-        &self,
-        key: &LockKey,
-    ) -> Result<Option<Forced>, BackendError> {
-        self.force_release(key).await
-    }
 
     /// Deletes the entries of `key` that match `condition`, and wakes waiters.
     ///
@@ -81,7 +67,7 @@ pub trait ForceRelease: LockBackend {
     ///
     /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the store cannot do it, which is
     /// the default, or if the condition has a token and the store has no fencing. Otherwise those
-    /// of [`force_release_unless_data`](Self::force_release_unless_data).
+    /// of [`force_release`](Self::force_release).
     ///
     /// # Cancel safety
     ///

@@ -1,15 +1,17 @@
--- Reads: nothing.
+-- Reads: call.
 -- Sets: data.
 --
--- What the key holds, if that is a string which no lock library would write.
-local function data(key)
-  local LONGEST_LOCK_VALUE = 512
-  local value = redis.pcall('GETRANGE', key, '0', LONGEST_LOCK_VALUE)
-  if type(value) ~= 'string' then return nil end
-  if #value > LONGEST_LOCK_VALUE then
-    return 'string of more than ' .. LONGEST_LOCK_VALUE .. ' bytes'
-  end
-  -- The parser refuses a byte order mark, and an escape for half of a surrogate pair.
-  value = value:gsub('^\239\187\191', ''):gsub('\\u', '\\n')
-  if value:find('^%s*[%[{]') and pcall(cjson.decode, value) then return 'string with JSON' end
+-- Describes the value of a key if it is a string that may be the application's data, or another
+-- library's lock. Returns nil for our own entries. `held`: the reply of `busy`, which has already
+-- checked the mark of a sorted set.
+local function data(key, held)
+  if call('TYPE', key).ok ~= 'string' then return nil end
+  local value, remaining = held[2], held[3]
+  local function hex(count) return string.rep('[0-9a-f]', count) end
+  -- An owner without a label is a UUID of version 4. That tells it from most other strings of 32
+  -- hex digits, such as MD5 digests. With a label, the digits are not always random.
+  local is_owner = value:find('^' .. hex(32) .. ':.')
+    or value:find('^' .. hex(12) .. '4' .. hex(3) .. '[89ab]' .. hex(15) .. '$')
+  if not is_owner then return 'string that fencelock did not write' end
+  if remaining < 0 then return 'string without an expiry' end
 end

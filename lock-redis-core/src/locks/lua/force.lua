@@ -2,16 +2,15 @@
 -- Sets: nothing.
 --
 -- Takes a lock from its holders, for operators. KEYS: lock, fencing counter. ARGV: wake channel,
--- 'PUBLISH', 'SPUBLISH' or '', how long the counter is kept (ms, see reserve), 'unless data' or ''.
--- Returns busy with the holder, and with a token above the holder's.
+-- 'PUBLISH', 'SPUBLISH' or '', how long the counter is kept (ms, see reserve).
+-- Returns busy with the holder, and with a token above the holder's; or conflict, see data.lua.
 local lock, counter_key = KEYS[1], KEYS[2]
 local wake, publish, counter_ttl = ARGV[1], ARGV[2], ARGV[3]
-local spares_data = ARGV[4] == 'unless data'
 
 local function force()
   local reply = busy(lock, counter_key)
   if reply[1] ~= 'busy' then return reply end
-  local found = spares_data and data(lock)
+  local found = data(lock, reply)
   if found then return {'conflict', found} end
   local reserved = reserve(counter_key, 1, counter_ttl)
   if reserved[1] ~= 'granted' then return reserved end

@@ -2,7 +2,7 @@
 -- Sets: nothing.
 --
 -- Takes a lock from the holders that match, for operators. KEYS: lock, fencing counter. ARGV: the
--- four of force.lua, then a colon and the label or '', and the fencing token or ''.
+-- three of force.lua, 'unless data' or '', a colon and the label or '', the fencing token or ''.
 --
 -- Returns absent; busy if no holder matches; or `forced OTHERS TOKEN BUSY..` with the number of
 -- the remaining holders, the reserved token or 0, and a reply busy for each former holder.
@@ -21,7 +21,7 @@ end
 local function force_if()
   local held = busy(lock, counter_key)
   if held[1] ~= 'busy' then return held end
-  local found = spares_data and data(lock)
+  local found = spares_data and data(lock, held)
   if found then return {'conflict', found} end
   -- 0 says that the token is not known.
   if token ~= '' and (held[4] == 0 or string.format('%.0f', held[4]) ~= token) then return held end
