@@ -44,22 +44,24 @@ impl ServerCertVerifier for Verifier {
         }
         let parsed = ParsedCertificate::try_from(own)?;
         let algorithms = self.provider.signature_verification_algorithms.all;
-        let authorities = &self.authorities;
-        match verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            authorities,
-            intermediates,
-            now,
-            algorithms,
-        ) {
-            // `openssl req -x509` marks its certificate as a CA, which rustls rejects for a server.
-            // rustls checks the validity period before that.
-            Err(Error::InvalidCertificate(
-                CertificateError::Other(_) | CertificateError::UnknownIssuer,
-            )) if self.named.contains(own) => {}
-            checked => checked?,
+        let verify = |authorities: &RootCertStore, chain: &[CertificateDer<'_>]| {
+            verify_server_cert_signed_by_trust_anchor(&parsed, authorities, chain, now, algorithms)
+        };
+        let is_named = self.named.contains(own);
+        if is_named {
+            // The user trusts this very certificate, so its issuer does not matter. Without any CA,
+            // rustls checks the validity period, and then fails with `UnknownIssuer`. It fails with
+            // `Other` if the certificate is marked as a CA, as those of `openssl req -x509` are.
+            match verify(&RootCertStore::empty(), &[]) {
+                Err(Error::InvalidCertificate(
+                    CertificateError::Other(_) | CertificateError::UnknownIssuer,
+                )) => {}
+                checked => checked?,
+            }
+        } else {
+            verify(&self.authorities, intermediates)?;
         }
-        let is_pinned = self.pins_named && self.named.contains(own);
+        let is_pinned = self.pins_named && is_named;
         if self.verification == Verification::Full && !is_pinned {
             verify_server_name(&parsed, name)?;
         }

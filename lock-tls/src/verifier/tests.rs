@@ -1,6 +1,7 @@
 use std::io;
 
 use lock_testkit::server::{Authority, Directory, Identity};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::crypto::ring;
 use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject as _;
@@ -78,6 +79,38 @@ async fn a_certificate_in_cacert_needs_its_key_and_must_not_have_expired() {
     let client = with_cacert(expired.certificate());
     let connected = handshake(client, expired.certificate(), expired.key()).await;
     assert_fails(connected, "expired");
+}
+
+/// Returns a server's certificate, the certificate of its CA, and the server's key. The server's
+/// subject is `server`.
+fn issued_by(subject: &str, last_year: i32) -> [String; 3] {
+    let mut authority = CertificateParams::default();
+    authority
+        .distinguished_name
+        .push(DnType::CommonName, subject);
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.not_after = rcgen::date_time_ymd(last_year, 1, 1);
+    let authority = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    let mut server = CertificateParams::default();
+    server.distinguished_name.push(DnType::CommonName, "server");
+    let key = KeyPair::generate().unwrap();
+    let certificate = server.signed_by(&key, &authority).unwrap();
+    [certificate.pem(), authority.pem(), key.serialize_pem()]
+}
+
+#[tokio::test]
+async fn a_certificate_in_cacert_may_have_the_subject_of_its_ca() {
+    let [certificate, _, key] = issued_by("server", 4000);
+    let connected = handshake(with_cacert(&certificate), &certificate, &key).await;
+    connected.unwrap();
+}
+
+#[tokio::test]
+async fn a_certificate_in_cacert_may_come_with_an_expired_ca() {
+    let [certificate, authority, key] = issued_by("authority", 2001);
+    let chain = format!("{certificate}{authority}");
+    let connected = handshake(with_cacert(&certificate), &chain, &key).await;
+    connected.unwrap();
 }
 
 #[tokio::test]
