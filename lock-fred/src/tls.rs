@@ -5,12 +5,12 @@ use lock_redis_core::{Endpoint, Failure, FailureKind};
 
 use crate::client::Settings;
 
-/// The application's certificates, or those of the URL and the system.
+/// The application's certificates, or else those of the URL or the system.
 pub(crate) fn connector(server: &Endpoint<Settings>) -> Result<TlsConnector, Failure> {
     if let Some(certificates) = &server.library.certificates {
         return Ok(certificates.clone());
     }
-    let config = server.read_tls_files().client_config();
+    let config = server.read_tls_files()?.client_config();
     let config = config.map_err(|advice| Failure::new(FailureKind::Config, advice))?;
     Ok(config.into())
 }

@@ -45,7 +45,8 @@ mod wakeups;
 
 pub use async_trait::async_trait;
 pub use builder::{Builder, Servers};
-pub use connect::endpoint::{Address, Endpoint, Protocol, TlsFiles};
+pub use connect::endpoint::{Address, Endpoint, Protocol};
+pub use connect::server_url::{TlsFile, TlsFiles};
 pub use connect::settings::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT,
     DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,

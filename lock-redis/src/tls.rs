@@ -2,7 +2,7 @@
 //! provider. Where its settings are not enough, we perform the handshake.
 
 use lock_redis_core::{Address, Endpoint};
-use lock_tls::{Advice, Connector};
+use lock_tls::{Advice, Connector, UrlFiles};
 use redis::{ErrorKind, RedisError, RedisResult};
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -18,15 +18,15 @@ pub(crate) fn ensure_provider() -> RedisResult<()> {
     lock_tls::ensure_default_provider().map_err(invalid)
 }
 
-/// Connects with the certificate files in the URL, because redis-rs cannot add a CA to those of the
-/// system. Returns `None` if no file applies.
+/// Connects with the certificate files in the URL, because redis-rs can neither pin a certificate
+/// nor add a CA to those of the system. Returns `None` if no file applies.
 pub(crate) async fn with_url_files(
     server: &Endpoint<Settings>,
 ) -> RedisResult<Option<Box<dyn Stream>>> {
     if server.library.certificates.is_some() {
         return Ok(None);
     }
-    let files = server.read_tls_files();
+    let files = read_files(server)?;
     if files.is_empty() {
         return Ok(None);
     }
@@ -51,9 +51,15 @@ pub(crate) async fn for_pubsub(
             ..lock_tls::Settings::default()
         }
         .client_config(),
-        None => server.read_tls_files().client_config(),
+        None => read_files(server)?.client_config(),
     };
     handshake(server, config.map_err(invalid)?.into()).await
+}
+
+/// lock-redis-core has just checked the files, and reports the details if one is unusable.
+fn read_files(server: &Endpoint<Settings>) -> RedisResult<UrlFiles> {
+    let files = server.read_tls_files();
+    files.map_err(|_| invalid("a certificate file of the URL has become unusable"))
 }
 
 async fn handshake(

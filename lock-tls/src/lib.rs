@@ -24,7 +24,7 @@ use rustls::{ClientConfig, RootCertStore};
 
 pub use crate::advice::Remedies;
 pub use crate::connector::Connector;
-pub use crate::files::OptionalFiles;
+pub use crate::files::UrlFiles;
 use crate::verifier::Verifier;
 
 /// An error message that says why TLS cannot be used, and what the user can do.
@@ -71,7 +71,9 @@ enum Trust {
     System,
     /// The certificates in the user's file.
     File,
-    /// Both. A server that presents one of the file's certificates needs no host name in it.
+    /// Like `File`, but a server that presents one of these certificates needs no host name in it.
+    Pinned,
+    /// Like `Pinned`, and the system's CAs.
     SystemAndPinned,
 }
 
@@ -108,7 +110,8 @@ impl Settings {
         let named = named.map(|it| it.ok_or("the CA file contains no PEM certificate"));
         let named = named.transpose()?.unwrap_or_default();
         authorities.add_parsable_certificates(named.iter().cloned());
-        if trust != Trust::File && self.verification.needs_authorities() {
+        let trusts_system = matches!(trust, Trust::System | Trust::SystemAndPinned);
+        if trusts_system && self.verification.needs_authorities() {
             authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
         }
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
@@ -123,7 +126,7 @@ impl Settings {
                     verification: self.verification,
                     authorities,
                     named,
-                    pins_named: trust == Trust::SystemAndPinned,
+                    pins_named: matches!(trust, Trust::Pinned | Trust::SystemAndPinned),
                     provider,
                 }))
         };

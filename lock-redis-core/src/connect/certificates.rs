@@ -1,13 +1,12 @@
 //! The certificate files of a URL, and the errors if either side rejects the other's certificate.
 
-use std::sync::Arc;
-
-use lock_core::backend::kit::{boxed, read_credentials_file, warn};
-use lock_tls::{Connector, OptionalFiles, Remedies};
+use lock_core::backend::kit::{boxed, read_credentials_file};
+use lock_tls::{Connector, Remedies, Settings, UrlFiles};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::connect::endpoint::{Address, Endpoint, TlsFiles};
+use crate::connect::endpoint::{Address, Endpoint};
+use crate::connect::server_url::TlsFile;
 use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
@@ -22,8 +21,6 @@ const REJECTIONS: [&str; 7] = [
     "UnsupportedCertificate",
 ];
 
-const REJECTED: &str = "the server rejected the client certificate";
-
 const REMEDIES: Remedies = Remedies {
     ca_parameter: "cacert",
     without_name: Some("name the file of the server's own certificate with cacert=FILE in the URL"),
@@ -35,72 +32,58 @@ const OVERRIDDEN: &str = " (`cacert` has no effect with `with_certificates` or t
 impl<S> Endpoint<S> {
     /// Reads the certificate files in the URL. Each connection reads them again, because
     /// certificates are renewed.
-    #[must_use]
-    pub fn read_tls_files(&self) -> OptionalFiles {
-        let Some(paths) = &self.tls_files else {
-            return OptionalFiles::default();
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be read or is invalid, or there is no usable crypto provider.
+    pub fn read_tls_files(&self) -> Result<UrlFiles, Failure> {
+        let Some(files) = &self.tls_files else {
+            return Ok(UrlFiles::default());
         };
-        OptionalFiles::read(
-            paths.cacert.as_deref(),
-            paths.cert.as_deref(),
-            paths.key.as_deref(),
-            |path| read_credentials_file(path),
-        )
+        let identity = match (&files.cert, &files.key) {
+            (Some(cert), Some(key)) => Some((read(cert)?, read(key)?)),
+            (None, None) => None,
+            _ => return Err(unusable("a client certificate needs both `cert` and `key`")),
+        };
+        let settings = Settings {
+            authorities: files.cacert.as_ref().map(read).transpose()?,
+            identity,
+            ..Settings::default()
+        };
+        UrlFiles::new(settings, files.keeps_system_cas).map_err(unusable)
     }
 }
 
-/// Connects to `server` with `open`. If the server rejects the URL's client certificate, tries
-/// again without it, because a server also checks a certificate that it does not require.
+fn read(file: &TlsFile) -> Result<Vec<u8>, Failure> {
+    read_credentials_file(&file.path).map_err(|error| {
+        unusable(&format!("cannot read `{}`: {error}", file.parameter))
+            .with_advice("name a readable PEM file, or remove the parameter from the URL")
+    })
+}
+
+/// The failure is permanent until the first login. After that, `LoginPauses` makes it transient,
+/// because a file can be missing or incomplete while it is replaced.
+fn unusable(problem: &str) -> Failure {
+    Failure::new(FailureKind::Config, problem)
+}
+
+/// Connects to the resolved address of `server` with `open`, unless a file of the URL is unusable.
+/// Adds to a failure what is wrong with the certificates.
 pub(super) async fn open_with_files<C: Client, T, F>(
-    mut server: Endpoint<C::Settings>,
+    server: Endpoint<C::Settings>,
     open: impl Fn(Endpoint<C::Settings>) -> F,
 ) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
-    let failure = match explained::<C, _>(server.clone(), Box::pin(open(server.clone()))).await {
-        Err(failure) if failure.text().starts_with(REJECTED) => failure,
-        opened => return opened,
-    };
-    let cacert = match &server.tls_files {
-        Some(paths) if !C::has_certificates(&server.library) => paths.cacert.clone(),
-        _ => return Err(failure),
-    };
-    server.tls_files = Some(Arc::new(TlsFiles {
-        cacert,
-        ..TlsFiles::default()
-    }));
-    match Box::pin(open(server)).await {
-        Err(second) if !second.is_server_error() && !second.is_about_credentials() => Err(failure),
-        answered => {
-            warn_ignored(failure.text());
-            answered
-        }
-    }
-}
-
-fn warn_ignored(problem: &str) {
-    warn(&format!(
-        "a TLS parameter of the Redis URL is ignored: {problem}"
-    ));
-}
-
-/// Runs `opening`, which connects to the resolved address of `server`. Warns of unusable files, and
-/// adds to a failure what is wrong with the certificates.
-async fn explained<C: Client, T>(
-    server: Endpoint<C::Settings>,
-    opening: impl Future<Output = Result<T, Failure>>,
-) -> Result<T, Failure> {
+    let opening = Box::pin(open(server.clone()));
     if server.tls_files.is_none() || C::has_certificates(&server.library) {
         let opened = opening.await;
         return opened.map_err(|failure| {
             rejection(failure.text(), "").unwrap_or_else(|| with_remedy(failure, OVERRIDDEN))
         });
     }
-    let files = server.read_tls_files();
-    for problem in &files.problems {
-        warn_ignored(problem);
-    }
+    let files = server.read_tls_files()?;
     let failure = match opening.await {
         Err(failure) if !failure.is_server_error() => failure,
         opened => return opened,
@@ -113,18 +96,9 @@ async fn explained<C: Client, T>(
             .ok()
             .flatten();
     }
-    let advice = if files.problems.is_empty() {
-        ": name its files with `cert` and `key` in the URL"
-    } else {
-        ""
-    };
+    let advice = ": name its files with `cert` and `key` in the URL";
     let text = alert.as_deref().unwrap_or(failure.text());
-    let failure = rejection(text, advice).unwrap_or_else(|| with_remedy(failure, ""));
-    Err(files
-        .problems
-        .iter()
-        .map(String::as_str)
-        .fold(failure, Failure::with_note))
+    Err(rejection(text, advice).unwrap_or_else(|| with_remedy(failure, "")))
 }
 
 /// Adds advice, followed by `caveat`, if the client has rejected the server's certificate.
@@ -150,7 +124,7 @@ fn rejection(error: &str, advice: &str) -> Option<Failure> {
         )
     } else {
         let name = REJECTIONS.iter().find(|name| alert.starts_with(**name))?;
-        format!("{REJECTED}: {name}")
+        format!("the server rejected the client certificate: {name}")
     };
     Some(Failure::new(FailureKind::Config, text))
 }
@@ -165,7 +139,7 @@ fn may_hide_alert(failure: &Failure) -> bool {
 }
 
 /// Repeats the handshake without sending a command, and returns the error that ends the connection.
-async fn read_alert<S>(server: &Endpoint<S>, files: &OptionalFiles) -> Option<String> {
+async fn read_alert<S>(server: &Endpoint<S>, files: &UrlFiles) -> Option<String> {
     let Address::Tcp(host, port) = &server.address else {
         return None;
     };

@@ -10,6 +10,7 @@ use lock_core::__plaintext_password::is_local;
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Resolver};
 
+use crate::connect::server_url::TlsFiles;
 use crate::errors::failure::{Failure, FailureKind};
 
 /// The advice in a warning about a password that is sent without encryption.
@@ -65,24 +66,6 @@ pub struct Endpoint<S> {
     pub probe_timeout: Duration,
     /// The client library's own settings.
     pub library: S,
-}
-
-/// The paths in the URL parameters of the same names.
-#[derive(Default)]
-pub struct TlsFiles {
-    /// The CAs to trust in addition to the system's.
-    pub cacert: Option<String>,
-    /// The client certificate.
-    pub cert: Option<String>,
-    /// The private key of the client certificate.
-    pub key: Option<String>,
-}
-
-/// Omits the paths, because a URL for another library may have a secret in `key`.
-impl fmt::Debug for TlsFiles {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("TlsFiles")
-    }
 }
 
 /// The address of a server.

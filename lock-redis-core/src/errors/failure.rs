@@ -121,13 +121,6 @@ impl Failure {
         &self.advice
     }
 
-    /// Appends a possible cause to the text.
-    #[cfg(feature = "tls")]
-    pub(crate) fn with_note(mut self, note: &str) -> Self {
-        self.text = format!("{}; {note}", self.text);
-        self
-    }
-
     /// Appends the keys or channels of the request to an error that denies access to one of them,
     /// because the server does not say which.
     pub(crate) fn about(mut self, names: &[&str]) -> Self {

@@ -106,6 +106,19 @@ impl<C: Client> Deployment<C> {
                  or none must use TLS: write redis-cluster://user:password@host1,host2",
             ));
         }
+        let names_other_files = |node: &Endpoint<_>| {
+            let names_files = node
+                .tls_files
+                .as_ref()
+                .is_some_and(|files| !files.is_empty());
+            names_files && node.tls_files != template.tls_files
+        };
+        if nodes.iter().any(names_other_files) {
+            return Err(invalid_url(
+                "all nodes of a cluster use the certificate files of the first URL: name them \
+                 there, as in rediss://host1?cacert=FILE",
+            ));
+        }
         let is_tcp = |node: &Endpoint<_>| matches!(node.address, Address::Tcp(..));
         if !nodes.iter().all(is_tcp) {
             return Err(invalid_url(

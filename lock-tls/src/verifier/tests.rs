@@ -1,6 +1,6 @@
 use std::io;
 
-use lock_testkit::server::{Authority, Directory, Identity};
+use lock_testkit::server::{Authority, Identity};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::crypto::ring;
 use rustls::pki_types::PrivateKeyDer;
@@ -10,7 +10,7 @@ use rustls::{ClientConfig, ServerConfig};
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::{Connector, OptionalFiles, Settings};
+use crate::{Connector, Settings, UrlFiles};
 
 /// Connects to `localhost`. The server presents `certificate`, and signs with `key`.
 async fn handshake(client: ClientConfig, certificate: &str, key: &str) -> io::Result<()> {
@@ -33,10 +33,11 @@ async fn handshake(client: ClientConfig, certificate: &str, key: &str) -> io::Re
 
 /// The configuration of a Redis URL whose `cacert` has this content.
 fn with_cacert(pem: &str) -> ClientConfig {
-    let directory = Directory::new();
-    let path = directory.path().join("cacert");
-    std::fs::write(&path, pem).unwrap();
-    let files = OptionalFiles::read(path.to_str(), None, None, |path| std::fs::read(path));
+    let settings = Settings {
+        authorities: Some(pem.into()),
+        ..Settings::default()
+    };
+    let files = UrlFiles::new(settings, false).unwrap();
     files.client_config().unwrap()
 }
 

@@ -16,6 +16,7 @@ use crate::connect::endpoint::{Address, Endpoint, Protocol};
 use crate::connect::settings::Settings;
 use crate::errors::invalid_url;
 use tls_parameters::{FileParameters, asks_for_tls};
+pub use tls_parameters::{TlsFile, TlsFiles};
 
 const SERVER_PORT: u16 = 6379;
 const SENTINEL_PORT: u16 = 26379;

@@ -297,8 +297,9 @@ fn our_names_for_the_tls_files_override_those_of_redis_py() {
         ("cacert=a&ssl_certfile=y".to_owned(), ["a", "y", "y"]),
     ] {
         let files = server(&format!("rediss://h?{query}")).tls_files.unwrap();
-        let paths = [&files.cacert, &files.cert, &files.key].map(Option::as_deref);
-        assert_eq!(paths, expected.map(Some), "{query}");
+        let files = [&files.cacert, &files.cert, &files.key];
+        let paths = files.map(|file| &*file.as_ref().unwrap().path);
+        assert_eq!(paths, expected, "{query}");
     }
 }
 

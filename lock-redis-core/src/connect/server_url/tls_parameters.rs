@@ -2,40 +2,85 @@
 //! libraries turn TLS on. If the latter were ignored, the password would go over the network as
 //! plain text.
 
+use std::fmt;
+
 use url::Url;
 
-use crate::connect::endpoint::TlsFiles;
+/// A file that a URL names.
+#[derive(Clone, PartialEq, Eq)]
+pub struct TlsFile {
+    /// The name of the parameter. Errors show it instead of the path, because a URL for another
+    /// library may have a secret in `key`.
+    pub parameter: &'static str,
+    /// The path of the file.
+    pub path: String,
+}
 
-/// The certificate files of a URL, under our names and under those of redis-py and Celery.
+/// Omits the path.
+impl fmt::Debug for TlsFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.parameter)
+    }
+}
+
+/// The certificate files that apply to a connection.
+#[derive(Debug, PartialEq, Eq)]
+pub struct TlsFiles {
+    /// The CAs to trust.
+    pub cacert: Option<TlsFile>,
+    /// Whether the system's CAs are trusted too. redis-py adds its file to them, and `redis-cli`
+    /// replaces them.
+    pub keeps_system_cas: bool,
+    /// The client certificate.
+    pub cert: Option<TlsFile>,
+    /// The private key of the client certificate.
+    pub key: Option<TlsFile>,
+}
+
+impl TlsFiles {
+    /// Whether the URL names no file.
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.cacert.is_none() && self.cert.is_none() && self.key.is_none()
+    }
+}
+
+/// The paths in a URL, under our names and under those of redis-py and Celery.
 #[derive(Default)]
 pub(super) struct FileParameters {
-    own: TlsFiles,
-    python: TlsFiles,
+    cacert: Option<String>,
+    cert: Option<String>,
+    key: Option<String>,
+    ssl_ca_certs: Option<String>,
+    ssl_certfile: Option<String>,
+    ssl_keyfile: Option<String>,
 }
 
 impl FileParameters {
     /// Where the value of a parameter belongs. `name` is in lower case and without underscores.
     pub(super) fn slot(&mut self, name: &str) -> Option<&mut Option<String>> {
         match name {
-            "cacert" => Some(&mut self.own.cacert),
-            "cert" => Some(&mut self.own.cert),
-            "key" => Some(&mut self.own.key),
-            "sslcacerts" => Some(&mut self.python.cacert),
-            "sslcertfile" => Some(&mut self.python.cert),
-            "sslkeyfile" => Some(&mut self.python.key),
+            "cacert" => Some(&mut self.cacert),
+            "cert" => Some(&mut self.cert),
+            "key" => Some(&mut self.key),
+            "sslcacerts" => Some(&mut self.ssl_ca_certs),
+            "sslcertfile" => Some(&mut self.ssl_certfile),
+            "sslkeyfile" => Some(&mut self.ssl_keyfile),
             _ => None,
         }
     }
 
     /// Our names take precedence, so that one URL can have different paths for both libraries.
     pub(super) fn into_files(self) -> TlsFiles {
-        let Self { own, python } = self;
+        let file = |parameter, path: Option<String>| path.map(|path| TlsFile { parameter, path });
+        let python_cert = file("ssl_certfile", self.ssl_certfile);
         // Without `ssl_keyfile`, redis-py reads the key from the file of the certificate.
-        let python_key = python.key.or_else(|| python.cert.clone());
+        let python_key = file("ssl_keyfile", self.ssl_keyfile).or_else(|| python_cert.clone());
+        let python_cacert = file("ssl_ca_certs", self.ssl_ca_certs);
         TlsFiles {
-            cacert: own.cacert.or(python.cacert),
-            cert: own.cert.or(python.cert),
-            key: own.key.or(python_key),
+            keeps_system_cas: self.cacert.is_none(),
+            cacert: file("cacert", self.cacert).or(python_cacert),
+            cert: file("cert", self.cert).or(python_cert),
+            key: file("key", self.key).or(python_key),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The URL parameters `cacert`, `cert` and `key`.
 
-use lock_testkit::server::{Authority, Directory, Identity};
+use lock_testkit::server::{Authority, Directory, Identity, RedisCluster, RedisSentinel};
 
 use crate::setups::tls::{AUTHORITY, options};
 use crate::support::*;
@@ -102,44 +102,108 @@ async fn a_missing_or_rejected_client_certificate_is_permanent_and_named() {
 }
 
 #[tokio::test]
-async fn a_rejected_client_certificate_is_left_out_if_the_server_requires_none() {
+async fn a_rejected_client_certificate_is_an_error_even_if_the_server_requires_none() {
     choose_provider();
     let directory = Directory::new();
     let cacert = parameter(&directory, "cacert", &AUTHORITY.certificate());
     let stranger = pair(&directory, &Authority::new().localhost());
-    for tls in ["TLSv1.2", "TLSv1.3"] {
-        let args = ["--tls-auth-clients", "optional", "--tls-protocols", tls];
-        let server = options(AUTHORITY.localhost()).with_args(args).start();
-        server.add_user("user", "pw", "~* &* +@all");
-        let url = server.url_for("user", "pw");
-        for protocol in ["resp2", "resp3"] {
-            let url = format!("{url}?{cacert}&{stranger}&protocol={protocol}");
-            let backend = connected(url).await;
-            let mut wakeup = subscribe(&backend, &key("k")).await;
-            round_trip(&backend).await;
-            soon("a wake-up", wakeup.notified()).await;
-        }
+    let args = ["--tls-auth-clients", "optional"];
+    let server = options(AUTHORITY.localhost()).with_args(args).start();
+    let url = format!("{}?{cacert}&{stranger}", server.url());
+    let error = patient(Backend::builder(url)).connect().await.unwrap_err();
+    let text = "rejected the client certificate";
+    assert_error(&error, BackendErrorKind::Permanent, text);
+}
+
+#[tokio::test]
+async fn an_unusable_file_is_an_error_that_names_its_parameter() {
+    choose_provider();
+    let directory = Directory::new();
+    let server = options(AUTHORITY.localhost()).start();
+    let cacert = parameter(&directory, "cacert", &AUTHORITY.certificate());
+    let garbage = ["cert", "key"].map(|name| parameter(&directory, name, "garbage"));
+    let empty = parameter(&directory, "ssl_ca_certs", "");
+    for (parameters, text) in [
+        ("cacert=very-secret".to_owned(), "cannot read `cacert`"),
+        (
+            "ssl_ca_certs=very-secret".to_owned(),
+            "cannot read `ssl_ca_certs`",
+        ),
+        (empty, "no PEM certificate"),
+        (format!("{cacert}&cert=very-secret"), "needs both"),
+        (format!("{cacert}&{}", garbage.join("&")), "not PEM"),
+        (
+            format!("{cacert}&ssl_certfile=very-secret"),
+            "cannot read `ssl_certfile`",
+        ),
+    ] {
+        let builder = patient(Backend::builder(format!("{}?{parameters}", server.url())));
+        let error = builder.connect().await.unwrap_err();
+        assert_error(&error, BackendErrorKind::Permanent, text);
+        assert!(!printed(&error).contains("very-secret"), "{error}");
+    }
+}
+
+/// A file can be missing for a moment while it is replaced.
+#[tokio::test]
+async fn a_missing_file_is_permanent_only_before_the_first_login() {
+    choose_provider();
+    let options = RedisOptions::new().with_tls(AUTHORITY.localhost());
+    let server = options.clone().start();
+    let cluster = RedisCluster::with(&options, 1, 0);
+    let sentinel = RedisSentinel::with(&options);
+    let node = format!("rediss-cluster://localhost:{}", cluster.nodes[0].port());
+    let port = sentinel.sentinels[0].port();
+    let monitored = format!("rediss-sentinel://localhost:{port}/{}", RedisSentinel::NAME);
+    for (url, server) in [
+        (server.url(), &server),
+        (node, &cluster.nodes[0]),
+        (monitored, sentinel.primary()),
+    ] {
+        let directory = Directory::new();
+        let write = || parameter(&directory, "cacert", &AUTHORITY.certificate());
+        let url = format!("{url}?{}", write());
+        let backend = connected(&url).await;
+        round_trip(&backend).await;
+        std::fs::remove_file(directory.path().join("cacert")).unwrap();
+
+        // Behind Sentinel, `connect` retries for most of its timeout.
+        let builder = Backend::builder(&url).with_connect_timeout(SECOND);
+        let error = builder.connect().await.unwrap_err();
+        assert_error(&error, BackendErrorKind::Permanent, "cannot read `cacert`");
+
+        server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+        eventually("a request names the file", async || {
+            let error = backend.inspect(&key("k")).await.unwrap_err();
+            assert_ne!(error.kind(), BackendErrorKind::Permanent, "{url}: {error}");
+            error.to_string().contains("cannot read `cacert`")
+        })
+        .await;
+        write();
+        eventually("connected again", async || {
+            backend.inspect(&key("k")).await.is_ok()
+        })
+        .await;
     }
 }
 
 /// Runs in a child process, because the environment names the system's CAs.
 #[tokio::test]
-async fn the_cas_of_the_system_stay_and_an_unusable_file_is_a_warning() {
+async fn cacert_replaces_the_cas_of_the_system_and_ssl_ca_certs_adds_to_them() {
     const URL: &str = "FENCELOCK_TEST_URL";
     let directory = Directory::new();
     if let Ok(url) = std::env::var(URL) {
         choose_provider();
-        let other_ca = parameter(&directory, "cacert", &Authority::new().certificate());
-        let garbage = ["cert", "key"].map(|name| parameter(&directory, name, "garbage"));
-        let celery = "ssl_ca_certs=absent&ssl_certfile=absent&ssl_keyfile=absent";
-        for parameters in [
-            &other_ca,
-            "cacert=absent",
-            "cert=a",
-            &garbage.join("&"),
-            celery,
-        ] {
+        let other_ca = Authority::new().certificate();
+        let added = parameter(&directory, "ssl_ca_certs", &other_ca);
+        let replacing = parameter(&directory, "cacert", &other_ca);
+        for parameters in [&added, &pair(&directory, &AUTHORITY.localhost())] {
             round_trip(&connected(format!("{url}?{parameters}")).await).await;
+        }
+        for parameters in [&replacing, &format!("{replacing}&{added}")] {
+            let builder = patient(Backend::builder(format!("{url}?{parameters}")));
+            let error = builder.connect().await.unwrap_err();
+            assert_error(&error, BackendErrorKind::Permanent, "invalid peer");
         }
         return;
     }
@@ -147,14 +211,10 @@ async fn the_cas_of_the_system_stay_and_an_unusable_file_is_a_warning() {
     let system = directory.path().join("system");
     std::fs::write(&system, AUTHORITY.certificate()).unwrap();
     let output = std::process::Command::new(std::env::current_exe().unwrap())
-        .arg("the_cas_of_the_system_stay")
+        .arg("cacert_replaces_the_cas_of_the_system")
         .env("SSL_CERT_FILE", system)
         .env(URL, server.url())
         .output()
         .unwrap();
     assert!(output.status.success(), "{output:?}");
-    let warnings = String::from_utf8_lossy(&output.stderr);
-    for text in ["cannot read `cacert`", "needs both", "not PEM"] {
-        assert!(warnings.contains(text), "{warnings}");
-    }
 }

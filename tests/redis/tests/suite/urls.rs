@@ -36,6 +36,15 @@ fn nodes_of_a_cluster_with_different_settings_are_refused() {
         assert!(!printed(&error).contains(SECRET), "{error:?}");
     }
     nodes("redis://b").connect_lazy().unwrap();
+
+    let nodes = |first, second| Backend::cluster([first, second]).connect_lazy();
+    for first in ["rediss://a", "rediss://a?cacert=other"] {
+        let error = nodes(first, "rediss://b?cacert=ca").unwrap_err();
+        assert_error(&error, BackendErrorKind::Invalid, "certificate files");
+    }
+    for second in ["rediss://b", "rediss://b?cacert=ca"] {
+        nodes("rediss://a?cacert=ca", second).unwrap();
+    }
 }
 
 /// The server has the new password before the secret store returns it.
