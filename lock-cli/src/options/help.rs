@@ -60,8 +60,8 @@ URLs, for --url and LOCK_URL:
   A cluster (list some of its nodes), or the primary that Sentinel knows as NAME:
     redis-cluster://[user:password@]host[:port],host[:port]
     redis-sentinel://[user:password@]host[:port],host[:port][/db]?sentinelServiceName=NAME
-  If the sentinels have their own password, add &sentinelPassword=.. Unknown parameters are ignored
-  with a warning.
+  If the sentinels have their own password, add &sentinelPassword=.. An unknown parameter is an
+  error. The timeouts and pool sizes of other Redis clients are accepted, and have no effect.
 
   `rediss-cluster` and `rediss-sentinel` use TLS, and `valkey` can replace `redis`. A build with the
   feature `fred` also accepts fred+redis:// and so on, and then connects with the client library

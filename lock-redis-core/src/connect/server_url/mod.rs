@@ -2,6 +2,7 @@
 //!
 //! Errors never quote a part of the URL, because it may belong to an unescaped password.
 
+mod foreign_parameters;
 mod tls_parameters;
 
 use std::borrow::Cow;
@@ -96,7 +97,7 @@ pub(crate) fn parse<S: Clone>(
         }
         let named: Vec<_> = named.split(',').map(str::to_owned).collect();
         let url = parse_host(named.first().map_or("", String::as_str), tail)?;
-        parameters.add(&url, credentials, kind, tls)?;
+        parameters.add(&url, credentials, kind)?;
         urls.push(url);
         hosts.extend(named);
     }
@@ -143,7 +144,8 @@ pub(crate) fn parse<S: Clone>(
         Some("true") => true,
         Some(_) => {
             return Err(invalid_url(
-                "`allow_eviction` must be `true` or `false`: write redis://host?allow_eviction=true",
+                "`allow_eviction` must be `true` or `false`: write \
+                 redis://host?allow_eviction=true",
             ));
         }
     };
@@ -286,19 +288,13 @@ struct Parameters {
     tls_files: FileParameters,
     /// Hosts from the query parameters.
     hosts: Vec<String>,
-    /// The number of unknown parameters.
-    unknown: u32,
+    /// The position of the first unknown parameter, and what to write instead.
+    unknown: Option<(usize, &'static str)>,
 }
 
 impl Parameters {
     /// Adds the settings of one URL. `credentials` is the part before the host.
-    fn add(
-        &mut self,
-        url: &Url,
-        credentials: &str,
-        kind: Kind,
-        tls: bool,
-    ) -> Result<(), BackendError> {
+    fn add(&mut self, url: &Url, credentials: &str, kind: Kind) -> Result<(), BackendError> {
         let (username, password) = credentials.split_once(':').unwrap_or((credentials, ""));
         set(&mut self.username, "user", decode(username)?)?;
         set(&mut self.password, "password", decode(password)?)?;
@@ -335,7 +331,7 @@ impl Parameters {
             }
             None => {}
         }
-        for (name, value) in url.query_pairs() {
+        for (index, (name, value)) in url.query_pairs().enumerate() {
             let value = value.into_owned();
             // Other libraries write `sentinelUsername` or `sentinel_username`.
             let (slot, what) = match &*name.to_ascii_lowercase().replace('_', "") {
@@ -349,24 +345,22 @@ impl Parameters {
                     self.hosts.extend(value.split(',').map(str::to_owned));
                     continue;
                 }
-                "sentinelservicename" | "servicename" | "sentinelmasterid" | "mastername" => {
-                    (&mut self.primary, "name of the primary")
-                }
+                "sentinelservicename"
+                | "servicename"
+                | "service"
+                | "sentinelmasterid"
+                | "mastername" => (&mut self.primary, "name of the primary"),
                 "sentinelusername" => (&mut self.sentinel_username, "user of the sentinels"),
                 "sentinelpassword" => (&mut self.sentinel_password, "password of the sentinels"),
                 name => {
-                    if tls
-                        && !value.is_empty()
-                        && let Some(path) = self.tls_files.slot(name)
-                    {
-                        *path = Some(value);
+                    let Some(path) = self.tls_files.slot(name) else {
+                        if let Some(advice) = foreign_parameters::objection(name, &value) {
+                            self.unknown
+                                .get_or_insert((index.saturating_add(1), advice));
+                        }
                         continue;
-                    }
-                    if let (Some(advice), false) = (replacement(name), value.is_empty()) {
-                        return Err(invalid_url(advice));
-                    }
-                    self.unknown = self.unknown.saturating_add(1);
-                    continue;
+                    };
+                    (path, "path of a certificate or a key")
                 }
             };
             set(slot, what, value)?;
@@ -374,7 +368,7 @@ impl Parameters {
         Ok(())
     }
 
-    /// Rejects parameters that require another kind of URL, and warns about unknown ones.
+    /// Rejects parameters that are unknown, or that require another kind of URL.
     fn check(&self, kind: Kind) -> Result<(), BackendError> {
         let for_sentinels = [
             &self.primary,
@@ -387,36 +381,13 @@ impl Parameters {
                  redis-sentinel://host:26379?sentinelServiceName=NAME",
             ));
         }
-        #[cfg(feature = "tracing")]
-        if self.unknown > 0 {
-            // The names are not logged: after an unescaped `&`, a part of a password looks like a
-            // name.
-            tracing::warn!(
-                target: "fencelock",
-                unknown = self.unknown,
-                "some parameters of the Redis URL are unknown and have no effect"
-            );
+        // The error has no name: after an unescaped `&`, a part of a password looks like one.
+        if let Some((position, advice)) = self.unknown {
+            return Err(invalid_url(format_args!(
+                "it has an unknown parameter at position {position}: {advice}"
+            )));
         }
         Ok(())
-    }
-}
-
-/// Returns what to write instead of another library's parameter that selects the lock or the user.
-fn replacement(parameter: &str) -> Option<&'static str> {
-    if parameter.starts_with("db") || parameter.contains("database") {
-        Some("it selects the database with an unsupported parameter: write redis://host:6379/1")
-    } else if parameter.ends_with("prefix") || parameter.ends_with("namespace") {
-        Some(
-            "it has a key prefix: write redis://host:6379, and set the prefix with `with_prefix` \
-             or `--prefix`",
-        )
-    } else if parameter == "auth" {
-        Some(
-            "it has a password in the unsupported parameter `auth`: write \
-            redis://user:password@host:6379",
-        )
-    } else {
-        None
     }
 }
 

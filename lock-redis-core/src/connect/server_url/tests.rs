@@ -130,6 +130,10 @@ fn sentinels_have_credentials_of_their_own() {
         ),
         ("redis+sentinel://u:p@a:1,b/main/7", (None, None, 0)),
         (
+            "redis+sentinel://u:p@a:1,b?service=main&db=7",
+            (None, None, 0),
+        ),
+        (
             "redis+sentinel://u:p@a:1,b/main?db=7&service_name=main",
             (None, None, 0),
         ),
@@ -186,6 +190,11 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
         ("redis://h?dbnum=3", "database"),
         ("redis://h?dbindex=3", "database"),
         ("redis://h?defaultDatabase=3", "database"),
+        ("redis://h?select=3", "database"),
+        ("redis://h?replicas=2", "`with_replicas`"),
+        ("rediss://h?ca_cert_file=secret", "cacert=FILE"),
+        ("rediss://h?ssl_ca_path=secret", "cacert=FILE"),
+        ("rediss://h?cacert=secret&cacert=b", "two values"),
         ("redis://h?keyPrefix=x", "`with_prefix`"),
         ("redis://h?namespace=x", "`with_prefix`"),
         ("redis://h?auth=secret", "password"),
@@ -225,6 +234,51 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
     }
 }
 
+#[test]
+fn an_unknown_parameter_is_named_by_its_position() {
+    for (query, position) in [
+        ("secret=1", 1),
+        ("password=a&secret", 2),
+        ("timeout=5s&db=1&secret=&other=1", 3),
+        // These are stricter than our settings.
+        ("ssl_min_version=772", 1),
+        ("ssl_ciphers=secret", 1),
+        ("min_other_sentinels=1", 1),
+        // A value must not hide another parameter.
+        ("timeout=5s;database=3", 1),
+        ("ssl=true?db=3", 1),
+    ] {
+        for base in ["rediss://h", "rediss-cluster://h", "rediss-sentinel://h/m"] {
+            let error = target(&format!("{base}?{query}")).err().expect(query);
+            assert_eq!(error.kind(), BackendErrorKind::Invalid, "{query}");
+            let said = format!("{error} {error:?}");
+            assert!(said.contains(&format!("position {position}")), "{said}");
+            assert!(!said.contains("secret"), "{said}");
+        }
+    }
+}
+
+#[test]
+fn the_harmless_parameters_of_other_libraries_are_accepted() {
+    for query in [
+        // Celery and redis-py
+        "socket_timeout=5&socket_connect_timeout=5&socket_keepalive=true&retry_on_timeout=true",
+        "max_connections=9&health_check_interval=30&ssl_cert_reqs=CERT_NONE&ssl_check_hostname=0",
+        // Lettuce
+        "timeout=5s&clientName=app=shop&libraryName=a&libraryVersion=1&verifyPeer=NONE",
+        // go-redis
+        "dial_timeout=3&read_timeout=6s&max_retries=2&pool_size=9&conn_max_idle_time=1m",
+        "skip_verify=true&route_by_latency=true&read_only=true&max_redirects=3",
+        // redis-sentinel-url
+        "sentinel_socket_timeout=0.1&client_type=master",
+        "&",
+    ] {
+        let parsed = server(&format!("rediss://h?{query}"));
+        assert_eq!(access(&parsed), (None, None, 0), "{query}");
+        assert!(parsed.tls, "{query}");
+    }
+}
+
 /// As redis-py, Lettuce (Spring), ioredis, Predis, go-redis and JDBC drivers write it.
 const ASKING_FOR_TLS: [&str; 19] = [
     "ssl=true",
@@ -260,7 +314,8 @@ fn a_parameter_that_asks_for_tls_never_gives_plain_text() {
             let said = format!("{error} {error:?}");
             assert!(said.contains("rediss://"), "{parameter}: {said}");
             assert!(!said.contains("secret"), "{said}");
-            assert!(target(&url("rediss")).is_ok(), "{parameter}");
+            let is_known = !parameter.starts_with("ssl[");
+            assert_eq!(target(&url("rediss")).is_ok(), is_known, "{parameter}");
         }
     }
 }
@@ -274,8 +329,6 @@ fn other_parameters_leave_tls_to_the_scheme() {
         "scheme=tcp",
         "ssl_ca_certs=",
         "ssl=False&ssl_cert_reqs=required",
-        "classloader=x",
-        "ttls=1",
         "clientName=ssl",
     ] {
         assert!(!server(&format!("redis://h?{parameter}")).tls);

@@ -113,11 +113,21 @@ const OFF: [&str; 9] = [
     "false", "0", "no", "off", "none", "disable", "disabled", "tcp", "redis",
 ];
 
+/// Whether the parameter turns TLS on or off in another library.
+pub(super) fn is_switch(name: &str) -> bool {
+    let name = without_separators(name);
+    SWITCHES.contains(&&*name) || DEMANDS.contains(&&*name)
+}
+
+fn without_separators(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['_', '-', '.'], "")
+}
+
 /// Whether a switch turns TLS on, or the URL has a setting for TLS and no switch turns it off.
 pub(super) fn asks_for_tls(url: &Url) -> bool {
     let (mut is_off, mut has_setting) = (false, false);
     for (name, value) in url.query_pairs() {
-        let name = name.to_ascii_lowercase().replace(['_', '-', '.'], "");
+        let name = without_separators(&name);
         let says_off = OFF.iter().any(|off| value.eq_ignore_ascii_case(off));
         if DEMANDS.contains(&&*name) && !says_off && !value.is_empty() {
             return true;

@@ -127,6 +127,9 @@ async fn a_client_may_start_before_its_server() {
 fn invalid_settings_are_refused_before_connecting() {
     let error = Backend::builder("redis://").connect_lazy().unwrap_err();
     assert_error(&error, BackendErrorKind::Invalid, "invalid Redis URL: ");
+    let builder = Backend::builder("redis://localhost?timeout=5s&selct=3");
+    let error = builder.connect_lazy().unwrap_err();
+    assert_error(&error, BackendErrorKind::Invalid, "position 2");
     let builder = Backend::builder("redis://localhost").with_response_timeout(Duration::ZERO);
     let error = builder.connect_lazy().unwrap_err();
     assert_error(&error, BackendErrorKind::Invalid, "response timeout");

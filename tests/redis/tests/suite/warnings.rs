@@ -43,15 +43,6 @@ async fn no_warning_if_the_server_does_not_evict_or_may_not_be_asked() {
 }
 
 #[tokio::test]
-async fn unknown_parameters_of_a_url_are_a_warning_without_their_names() {
-    let server = RedisServer::start();
-    let url = format!("{}?secret=x&timeout=5s", server.url());
-    let log = warnings(connected(url)).await;
-    assert!(log.contains("unknown=2"), "{log}");
-    assert!(!log.contains("secret"), "{log}");
-}
-
-#[tokio::test]
 async fn the_eviction_policy_is_not_read_if_warnings_are_disabled() {
     let server = server("allkeys-lru");
     connected(server.url()).await;
