@@ -39,6 +39,8 @@ pub(crate) enum Connecting {
     ReadOnly,
     /// Immediately if the store is reachable, and otherwise on the first request.
     NowOrLater,
+    /// Like `NowOrLater`, but only to release locks, so a server that may evict locks is accepted.
+    ToRelease,
     /// On the first request.
     Later,
 }
@@ -82,7 +84,7 @@ pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock
 
 async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {
     let mut connector = connector(args).await?;
-    if matches!(when, Connecting::ReadOnly) {
+    if matches!(when, Connecting::ReadOnly | Connecting::ToRelease) {
         connector = connector.allow_eviction();
     }
     let has_files = args.local
@@ -107,11 +109,13 @@ async fn connect(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store,
     match when {
         Connecting::Now | Connecting::ReadOnly => Ok(hedged(HEDGE_AFTER, MAX_ATTEMPTS, now).await?),
         Connecting::Later => Ok(connector.connect_lazy()?),
-        Connecting::NowOrLater => match timeout(FIRST_ATTEMPT, now()).await {
-            Ok(Ok(store)) => Ok(store),
-            Ok(Err(error)) if error.kind() != BackendErrorKind::Transient => Err(error.into()),
-            _ => Ok(connector.connect_lazy()?),
-        },
+        Connecting::NowOrLater | Connecting::ToRelease => {
+            match timeout(FIRST_ATTEMPT, now()).await {
+                Ok(Ok(store)) => Ok(store),
+                Ok(Err(error)) if error.kind() != BackendErrorKind::Transient => Err(error.into()),
+                _ => Ok(connector.connect_lazy()?),
+            }
+        }
     }
 }
 

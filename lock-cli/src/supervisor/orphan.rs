@@ -99,7 +99,7 @@ fn is_due(run: &Run, outlived_run: bool) -> bool {
 }
 
 async fn release_all(run: &Run, entries: &[(LockKey, Owner)]) -> Result<(), Failure> {
-    let backend = store::open(&run.store, Connecting::NowOrLater)
+    let backend = store::open(&run.store, Connecting::ToRelease)
         .await?
         .backend();
     for (key, owner) in entries {

@@ -85,33 +85,24 @@ fn a_candidate_tells_each_change_and_a_reload_does_not_end_its_wait() {
 #[test]
 fn a_warning_of_the_library_is_printed_but_not_to_cron() {
     let stage = Stage::new();
-    stage.server.cli(&["CONFIG", "SET", "maxmemory", "1gb"]);
-    stage
-        .server
-        .cli(&["CONFIG", "SET", "maxmemory-policy", "allkeys-lru"]);
     let postgres = PostgresServer::start();
     postgres.sql(TABLE);
     // Others can read this password file.
     fs::write(stage.path("pgpass"), "*:*:*:*:word\n").unwrap();
-    for (url, warning) in [
-        (stage.server.url(), "allkeys-lru"),
-        (postgres.url(), "pgpass"),
-    ] {
-        let said = |options| {
-            let mut tool = stage.run(options, "true");
-            tool.env("LOCK_URL", &url)
-                .env("PGPASSFILE", stage.path("pgpass"));
-            told(tool).1
-        };
-        for options in ["--try", "--try --busy-code 0 --verbose"] {
-            let said = said(options);
-            assert!(
-                said.contains("warning: ") && said.contains(warning),
-                "{said}"
-            );
-        }
-        assert_eq!(said("--try --busy-code 0"), "");
+    let said = |options| {
+        let mut tool = stage.run(options, "true");
+        tool.env("LOCK_URL", postgres.url())
+            .env("PGPASSFILE", stage.path("pgpass"));
+        told(tool).1
+    };
+    for options in ["--try", "--try --busy-code 0 --verbose"] {
+        let said = said(options);
+        assert!(
+            said.contains("warning: ") && said.contains("pgpass"),
+            "{said}"
+        );
     }
+    assert_eq!(said("--try --busy-code 0"), "");
 }
 
 #[test]

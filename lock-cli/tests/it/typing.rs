@@ -117,7 +117,7 @@ fn a_key_with_an_invisible_character_cannot_be_acquired_but_can_be_released() {
         }
         stage.server.cli(&["SET", key, "other-client"]);
         assert!(printed(stage.tool(["status", "-k", key])).contains("held"));
-        printed(stage.tool(["release", "--force", "-k", key]));
+        printed(stage.tool(["release", "--force", "--delete-data", "-k", key]));
         assert_eq!(printed(stage.tool(["status", "-k", key])), "free\n");
     }
 }

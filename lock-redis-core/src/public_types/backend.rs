@@ -91,10 +91,14 @@ macro_rules! public_backend {
             /// scheme enables TLS: a `redis://` URL with `?ssl=true`, `?tls=true` or a certificate
             /// setting is an error.
             ///
-            /// With TLS, `?cacert=FILE` adds CAs to those of the system, and `cert=FILE&key=FILE`
-            /// names a client certificate. Each new connection reads these PEM files, and ignores
-            /// an unusable one with a warning. `with_certificates` overrides all three. Celery's
-            /// `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile` are aliases for them.
+            /// With TLS, `?cacert=FILE` replaces the system's CAs, and `cert=FILE&key=FILE` names a
+            /// client certificate. Celery's `ssl_ca_certs`, `ssl_certfile` and `ssl_keyfile` work
+            /// too, but `ssl_ca_certs` adds to the system's CAs, as in Celery. `with_certificates`
+            /// overrides all of them.
+            ///
+            /// Each new connection reads these PEM files. An unusable file is a [`Permanent`] error
+            /// until the first login. After that it is [`Transient`], because the file may be in
+            /// the middle of its renewal.
             ///
             /// The server's certificate must list the URL's host, unless that very certificate is
             /// in `cacert`. In that case, update the file when the server gets a new certificate.
@@ -103,6 +107,10 @@ macro_rules! public_backend {
             /// The schemes `valkey`, `valkeys` and `unix` also work, as do the URLs of fred,
             /// Celery, Lettuce (Spring), go-redis and redis-sentinel-url (Python). Connections use
             /// RESP3 if the server supports it. `?protocol=resp2` selects RESP2.
+            ///
+            /// An unknown parameter is an error. Those of the other clients are accepted without
+            /// effect if that can neither move a lock nor weaken TLS: for example timeouts,
+            /// retries, pool sizes and client names.
             ///
             /// The user and password are for the servers that store the locks. A user without a
             /// password logs in with an empty one. If the sentinels require a password, add

@@ -73,8 +73,8 @@ pub enum BackendErrorCause {
     Directory,
     /// The table or collection of the locks does not exist.
     MissingTable,
-    /// The key holds a value that looks like data, and that an unconditional forced release
-    /// would delete.
+    /// The key holds a value that may be application data. A forced release deletes it only with
+    /// [`deletes_data`](crate::backend::force::ForceCondition::deletes_data).
     Data,
     /// The user lacks a permission, or the server has dropped the user.
     Permission,

@@ -88,10 +88,11 @@ scripts! {
     INSPECT: "constants", "prelude", "counter", "busy", "inspect";
 
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
-    /// counter is kept (ms) or nothing, `unless data` or nothing.
+    /// counter is kept (ms) or nothing.
     FORCE: "constants", "prelude", "counter", "busy", "data", "force";
 
-    /// As `FORCE`, with two more arguments: a colon and a label or nothing, a token or nothing.
+    /// As `FORCE`, with three more arguments, each of which may be empty: `unless data`, a colon
+    /// and a label, a token.
     FORCE_IF: "constants", "prelude", "counter", "busy", "data", "each_holder", "force_if";
 
     /// KEYS: lock, fencing counter, optionally the wait queue. ARGV: `clock` or nothing.

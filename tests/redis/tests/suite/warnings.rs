@@ -1,5 +1,4 @@
-//! Warnings about servers that may evict locks and about passwords in plain text; and that no
-//! secret is logged.
+//! Warnings about passwords in plain text, and that no secret is logged.
 
 use tracing::Level;
 
@@ -8,64 +7,12 @@ use crate::support::*;
 
 const SECRET: &str = "very-secret";
 
-fn server(policy: &str) -> RedisServer {
-    server_with_eviction("100mb", policy)
-}
-
 /// The warnings that are logged while `connecting`, which may fail.
 async fn warnings<T>(connecting: impl Future<Output = T>) -> String {
     let (log, listening) = Log::start(Level::WARN);
     connecting.await;
     drop(listening);
     log.text()
-}
-
-#[tokio::test]
-async fn a_server_that_may_evict_locks_is_a_warning() {
-    if !has_redis_7() {
-        return;
-    }
-    let server = server("allkeys-lru");
-    server.add_user("least", SECRET, &format!("{LEAST_RIGHTS} +info"));
-    let log = warnings(connected(server.url_for("least", SECRET))).await;
-    is_about(&log, "allkeys-lru", &server.port().to_string());
-}
-
-#[tokio::test]
-async fn no_warning_if_the_server_does_not_evict_or_may_not_be_asked() {
-    let evicts = server("allkeys-lru");
-    evicts.add_user("least", "pw", LEAST_RIGHTS);
-    let connecting = connected(evicts.url_for("least", "pw"));
-    assert_eq!(warnings(connecting).await, "");
-    assert_eq!(refusals(&evicts), Vec::<String>::new());
-    let keeps = server("noeviction");
-    assert_eq!(warnings(connected(keeps.url())).await, "");
-}
-
-#[tokio::test]
-async fn the_eviction_policy_is_not_read_if_warnings_are_disabled() {
-    let server = server("allkeys-lru");
-    connected(server.url()).await;
-    let (_log, listening) = Log::start(Level::ERROR);
-    connected(server.url()).await;
-    drop(listening);
-    assert_eq!(calls(&server, "evalsha"), 0);
-}
-
-#[tokio::test]
-async fn a_client_connects_although_the_server_does_not_answer_whether_it_evicts() {
-    let server = server("allkeys-lru");
-    let proxy = Proxy::start(server.port()).await;
-    let gate = Gate::new();
-    let asked = proxy.on(Match::command(["EVALSHA"]));
-    let asked = asked.action(Action::hold_request(&gate));
-    let builder = Backend::builder(proxy.url()).with_connect_timeout(10 * SECOND);
-    warnings(async { soon("a connection", builder.connect()).await.unwrap() }).await;
-    assert_eq!(asked.count(), 1);
-    // Nor does a user need the right to run scripts.
-    server.add_user("none", "pw", "-@all +ping");
-    let connecting = connected(server.url_for("none", "pw"));
-    assert_eq!(warnings(connecting).await, "");
 }
 
 /// There is one warning, which names the reason and the servers.
