@@ -70,6 +70,12 @@ pub(crate) trait Connection: Send + Sync {
         false
     }
 
+    /// An estimate of how long a new call waits until it is sent, if the connection has `load` other
+    /// calls.
+    fn expected_wait(&self, _load: usize) -> Duration {
+        Duration::ZERO
+    }
+
     /// Whether the next reply can be expected to belong to the next request.
     fn is_in_step(&self) -> bool;
 

@@ -14,7 +14,7 @@ mod round_trips;
 use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -49,8 +49,11 @@ pub(crate) struct Serial {
     _alive: oneshot::Sender<Infallible>,
 }
 
+#[derive(Default)]
 struct Shared {
     round_trips: RoundTrips,
+    /// How many calls fit into the request in flight and the next one together.
+    capacity: AtomicUsize,
     is_out_of_step: AtomicBool,
 }
 
@@ -65,10 +68,7 @@ impl Serial {
     pub(crate) fn start(wire: impl Wire) -> Self {
         let (queue, receiver) = mpsc::unbounded_channel();
         let (_alive, dropped) = oneshot::channel();
-        let shared = Arc::new(Shared {
-            round_trips: RoundTrips::new(),
-            is_out_of_step: AtomicBool::new(false),
-        });
+        let shared = Arc::<Shared>::default();
         let mut task = Task {
             queue: receiver,
             backlog: Backlog::default(),
@@ -114,8 +114,11 @@ impl Task {
             let Some(text) = self.backlog.next_request(pace.limit()) else {
                 continue;
             };
+            let calls = self.backlog.calls_in_flight();
+            let capacity = calls.saturating_add(pace.limit());
+            self.shared.capacity.store(capacity, Ordering::Relaxed);
             let (reply, latency) = self.shared.round_trips.measure(wire.send(&text)).await;
-            let delay = pace.record(self.backlog.calls_in_flight(), latency);
+            let delay = pace.record(calls, latency);
             let (responses, health) = self.backlog.receive(reply);
             // A caller must see the state of the connection as soon as it has its response.
             if health == Health::OutOfStep {
@@ -167,6 +170,12 @@ impl Connection for Serial {
         self.shared.round_trips.is_on_time(waited)
     }
 
+    fn expected_wait(&self, load: usize) -> Duration {
+        let capacity = self.shared.capacity.load(Ordering::Relaxed);
+        let requests = load.checked_div(capacity).unwrap_or_default();
+        self.shared.round_trips.until_reply(requests)
+    }
+
     fn is_in_step(&self) -> bool {
         !self.shared.is_out_of_step.load(Ordering::Relaxed)
     }
@@ -195,10 +204,7 @@ mod tests {
         let task = Task {
             queue,
             backlog: Backlog::default(),
-            shared: Arc::new(Shared {
-                round_trips: RoundTrips::new(),
-                is_out_of_step: AtomicBool::new(false),
-            }),
+            shared: Arc::default(),
         };
         let responses: Vec<_> = thread::scope(|scope| {
             scope.spawn(|| runtime.block_on(task.reject_remaining()));

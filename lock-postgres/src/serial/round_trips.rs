@@ -16,14 +16,16 @@ struct Timing {
     latency: Duration,
 }
 
-impl RoundTrips {
-    pub(super) fn new() -> Self {
+impl Default for RoundTrips {
+    fn default() -> Self {
         Self(Mutex::new(Timing {
             sent: Moment::now(),
             latency: Duration::ZERO,
         }))
     }
+}
 
+impl RoundTrips {
     /// Returns the reply and its latency.
     pub(super) async fn measure<T>(&self, request: impl Future<Output = T>) -> (T, Duration) {
         let sent = Moment::now();
@@ -32,6 +34,17 @@ impl RoundTrips {
         let latency = sent.elapsed();
         lock(&self.0).latency = latency;
         (reply, latency)
+    }
+
+    /// Estimates the time until the request in flight and `more` requests have their replies. An
+    /// overdue reply is expected to take as long again as it is late.
+    pub(super) fn until_reply(&self, more: usize) -> Duration {
+        let timing = lock(&self.0);
+        let later = timing
+            .latency
+            .saturating_mul(more.try_into().unwrap_or(u32::MAX));
+        let next = timing.latency.abs_diff(timing.sent.elapsed());
+        next.saturating_add(later)
     }
 
     /// Whether the connection is not to blame if a caller gives up after `waited`. That is so if
@@ -54,11 +67,24 @@ mod tests {
 
     /// A connection whose last reply took `latency`, and whose next one is missing for `silence`.
     async fn connection(latency: Duration, silence: Duration) -> RoundTrips {
-        let round_trips = RoundTrips::new();
+        let round_trips = RoundTrips::default();
         round_trips.measure(sleep(latency)).await;
         let unanswered = timeout(silence, round_trips.measure(pending::<()>()));
         unanswered.await.unwrap_err();
         round_trips
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_reply_is_expected_after_the_last_latency_and_later_once_it_is_overdue() {
+        let on_time = connection(100 * MS, 70 * MS).await;
+        assert_eq!(
+            [0, 2].map(|more| on_time.until_reply(more)),
+            [30 * MS, 230 * MS]
+        );
+        assert_eq!(
+            connection(100 * MS, 900 * MS).await.until_reply(0),
+            800 * MS
+        );
     }
 
     #[tokio::test(start_paused = true)]
