@@ -70,8 +70,8 @@ pub(crate) trait Connection: Send + Sync {
         false
     }
 
-    /// An estimate of how long a new call waits until it is sent, if the connection has `load` other
-    /// calls.
+    /// An estimate of how long a new call waits until it is sent, if the connection has `load`
+    /// other calls.
     fn expected_wait(&self, _load: usize) -> Duration {
         Duration::ZERO
     }

@@ -27,7 +27,7 @@ impl Wire for ClientConnection {
     }
 }
 
-/// Reads the reply up to its `ReadyForQuery`, which the server sends after the rollback of an error.
+/// Reads the reply up to its `ReadyForQuery`, which after an error follows the rollback.
 async fn simple_query(client: &Client, text: &str) -> Result<Reply, Failure> {
     let mut messages = pin!(client.simple_query_raw(text).await.map_err(failure)?);
     let mut reply = Reply::default();

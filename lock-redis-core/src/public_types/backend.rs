@@ -298,8 +298,8 @@ macro_rules! public_backend {
             ///
             /// Without this option, `connect` fails if the server reports a `maxmemory` and a
             /// policy other than `noeviction`. Attempts fail with a transient error until the
-            /// policy is corrected. Held locks can still be renewed, handed over and released, and a
-            /// running job can record its success.
+            /// policy is corrected. Held locks can still be renewed, handed over and released, and
+            /// a running job can record its success.
             ///
             /// This method is for a backend that connects on first use. Otherwise, call
             #[doc = concat!("[`", stringify!($Builder), "::allow_eviction`] before you connect.")]
