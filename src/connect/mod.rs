@@ -22,10 +22,11 @@ use std::error::Error;
 use std::fmt;
 use std::future::poll_fn;
 use std::sync::Arc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 
-use lock_core::backend::kit::{Boxed, boxed};
-use lock_core::{BackendError, BackendErrorKind, Locks};
+use lock_core::backend::BackendErrorCause;
+use lock_core::backend::kit::{Boxed, boxed, within};
+use lock_core::{BackendError, BackendErrorKind, Locks, Moment};
 
 use kind::{Member, Settings, Target};
 pub use store::Store;
@@ -211,6 +212,7 @@ impl Connector {
 
     /// Connects to the store. In a quorum, a majority must respond, and the other stores connect on
     /// first use.
+    /// A member that reports in time that it may evict locks is an error.
     ///
     /// # Errors
     ///
@@ -323,6 +325,10 @@ fn for_each_url<'a, U, T>(
 
 /// Connects to all targets concurrently, until a majority has connected or failed. Each connected
 /// store replaces its lazy one in `members`.
+///
+/// A member that may evict locks grants none, which would leave the quorum without its tolerance
+/// for faults. So that is an error, and the last members get as long again as the majority took to
+/// report it.
 async fn connect_majority(
     targets: &[Target<'_>],
     mut members: Vec<Member>,
@@ -331,7 +337,8 @@ async fn connect_majority(
     let attempts = targets.iter().map(Target::connect);
     let mut attempts: Vec<_> = attempts.zip(&mut members).collect();
     let mut errors = Vec::new();
-    poll_fn(|context| {
+    // Returns how many targets are pending, and how many have failed.
+    let mut poll_all = |context: &mut Context<'_>| {
         attempts.retain_mut(|(attempt, member)| {
             match attempt.as_mut().poll(context) {
                 Poll::Pending => return true,
@@ -340,16 +347,27 @@ async fn connect_majority(
             }
             false
         });
-        // The number of targets is odd.
-        let is_connected = attempts.len().saturating_add(errors.len()) < majority;
-        if is_connected || errors.len() >= majority {
-            Poll::Ready(())
-        } else {
-            Poll::Pending
-        }
-    })
-    .await;
+        (attempts.len(), errors.len())
+    };
+    let start = Moment::now();
+    // The number of targets is odd.
+    let is_connected = poll_fn(|context| match poll_all(context) {
+        (_, failed) if failed >= majority => Poll::Ready(false),
+        (pending, failed) if pending.saturating_add(failed) < majority => Poll::Ready(true),
+        _ => Poll::Pending,
+    });
+    if is_connected.await {
+        let others = poll_fn(|context| match poll_all(context) {
+            (0, _) => Poll::Ready(Ok(())),
+            _ => Poll::Pending,
+        });
+        let _ = within(start.elapsed(), others).await;
+    }
     drop(attempts);
+    let evicts = |error: &&BackendError| error.known_cause() == Some(BackendErrorCause::Eviction);
+    if let Some(error) = errors.iter().find(evicts) {
+        return Err(error.clone());
+    }
     if errors.len() < majority {
         return Ok(members);
     }

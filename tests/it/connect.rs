@@ -168,6 +168,33 @@ async fn a_quorum_connects_while_a_majority_answers() {
     Connector::new(&urls).connect_lazy().unwrap();
 }
 
+/// The member would grant nothing, so the first fault of another member would cost all locks.
+#[tokio::test]
+async fn a_quorum_does_not_connect_if_one_member_may_evict_locks() {
+    use lock_testkit::tcp_proxy::TcpProxy;
+
+    let servers = [(); 3].map(|()| RedisServer::start());
+    let evicts = ["maxmemory", "1gb", "maxmemory-policy", "volatile-lru"];
+    for setting in evicts.chunks(2) {
+        servers[2].cli(&[&["CONFIG", "SET"], setting].concat());
+    }
+    let proxies = servers
+        .each_ref()
+        .map(|server| TcpProxy::start(server.port()));
+    // It responds last.
+    for (proxy, millis) in proxies.iter().zip([100, 100, 120]) {
+        proxy.set_delay(std::time::Duration::from_millis(millis));
+    }
+    let urls = proxies
+        .each_ref()
+        .map(|proxy| format!("redis://{}", proxy.address()))
+        .join(" ");
+    let error = connect(&urls).await.unwrap_err();
+    assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
+    assert!(error.to_string().contains("volatile-lru"), "{error}");
+    connect(&(urls + "?allow_eviction=true")).await.unwrap();
+}
+
 #[tokio::test]
 async fn credentials_are_fetched_for_each_connection() {
     let server = RedisServer::start();

@@ -107,6 +107,8 @@ impl Failure {
         } else if self.kind == FailureKind::Config || alerts.iter().any(|it| self.text.contains(it))
         {
             Some(BackendErrorCause::Tls)
+        } else if self.kind == FailureKind::Evicts {
+            Some(BackendErrorCause::Eviction)
         } else {
             self.cause
         }

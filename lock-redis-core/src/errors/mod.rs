@@ -24,8 +24,8 @@ const MAX_SERVER_TEXT: usize = 200;
 
 /// The cures for a server that may evict locks.
 pub(crate) const EVICTION_ADVICE: &str = "set maxmemory-policy noeviction, or keep the locks on a \
-    server of their own. To accept the risk, add `?allow_eviction=true` to the URL, or call \
-    `allow_eviction()`";
+    server of their own. To accept the risk, add `?allow_eviction=true` to the URL. A backend \
+    from `from_client` or `from_config` needs `allow_eviction()` instead";
 
 /// The error for a failed connection attempt. Nothing was applied.
 pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {

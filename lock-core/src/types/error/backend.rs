@@ -78,6 +78,8 @@ pub enum BackendErrorCause {
     Data,
     /// The user lacks a permission, or the server has dropped the user.
     Permission,
+    /// The server reports that it may delete held locks when its memory is full.
+    Eviction,
 }
 
 impl BackendError {
