@@ -291,7 +291,7 @@ impl<C: Client> Deployment<C> {
             }
             Ok(())
         };
-        let all = tokio::time::timeout(self.settings().connection_wait, all);
+        let all = tokio::time::timeout(self.connect_timeout, all);
         all.await.unwrap_or(Ok(()))
     }
 
