@@ -47,8 +47,10 @@ const HARMLESS: &[&str] = &[
     "pooltimeout",
     // Sockets
     "family",
+    "readbuffersize",
     "socketkeepalive",
     "socketreadsize",
+    "writebuffersize",
     // The client's name
     "clientname",
     "libname",
