@@ -96,6 +96,7 @@ impl EtcdBackendBuilder {
         boxed(async move {
             let backend = self.connect_lazy()?;
             backend.store.client.connect().await?;
+            backend.store.client.connector().finish_survey().await;
             Ok(backend)
         })
     }

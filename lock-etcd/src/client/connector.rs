@@ -17,7 +17,7 @@ use lock_core::backend::{BackendError, BackendErrorKind, plaintext_password};
 use super::connection::Connection;
 use super::dialer::{CONNECT_TIMEOUT, Dialer, Login, PACE, is_final};
 use super::messages::LeaseTimeToLive;
-use super::survey::{Destination, Survey};
+use super::survey::Survey;
 use crate::url::{Member, Url};
 
 pub(crate) struct Connector {
@@ -49,6 +49,14 @@ impl Connector {
     pub(super) fn prefer(&self, member: &Member) {
         let index = self.dialer.url.members.iter().position(|it| it == member);
         self.preferred.store(index.unwrap_or(0), Ordering::Relaxed);
+    }
+
+    /// Waits until attempts no longer have to wait for an unresponsive host.
+    pub(crate) async fn finish_survey(&self) {
+        let survey = lock(&self.survey).clone();
+        if let Some(survey) = survey {
+            let _ = survey.foreign_host().await;
+        }
     }
 
     /// Fails if the hosts belong to several clusters. It sends no request, and needs an earlier
@@ -129,7 +137,7 @@ impl Connector {
     }
 
     /// Connects to the cluster of the `previous` connection, or to any cluster without one. A
-    /// connection to a cluster with a new ID is set aside in `restored`.
+    /// connection to another cluster is set aside in `restored`.
     async fn open_home(
         &self,
         login: &Login,
@@ -149,11 +157,10 @@ impl Connector {
                     error.with_kind(BackendErrorKind::Transient)
                 }
             })?;
-            match previous.destination_of(&connection) {
-                Destination::Home => return Ok(connection),
-                Destination::New => *lock(restored) = Some(connection),
-                Destination::Foreign => {}
+            if previous.leads_home(&connection) {
+                return Ok(connection);
             }
+            *lock(restored) = Some(connection);
             Err(previous.conflict_with(&member))
         };
         let mut members: Vec<_> = self

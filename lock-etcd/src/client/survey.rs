@@ -53,17 +53,6 @@ impl Verdict {
     }
 }
 
-/// Where a new connection leads, compared with the previous one.
-#[derive(PartialEq, Eq)]
-pub(super) enum Destination {
-    /// The cluster ID is unchanged.
-    Home,
-    /// To a cluster that has been seen at the same time as the home cluster.
-    Foreign,
-    /// To a cluster with a new ID. That is a restore, unless the home cluster still responds.
-    New,
-}
-
 /// The survey of one connection. Dropping it stops its task.
 pub(super) struct Survey {
     home: Member,
@@ -82,7 +71,7 @@ impl Survey {
         home: &Connection,
         previous: Option<&Self>,
     ) -> Self {
-        let previous = previous.filter(|survey| survey.destination_of(home) == Destination::Home);
+        let previous = previous.filter(|survey| survey.leads_home(home));
         let is_confirmed = previous.is_some_and(|survey| survey.is_home(&home.member));
         let verdict_of = |host: &Member| match previous.map(|survey| survey.verdict(host)) {
             _ if *host == home.member => Verdict::Home,
@@ -119,14 +108,10 @@ impl Survey {
         self.verdict(host) == Verdict::Home
     }
 
-    pub(super) fn destination_of(&self, connection: &Connection) -> Destination {
-        if self.verdict(&connection.member) == Verdict::Foreign(connection.cluster) {
-            Destination::Foreign
-        } else if are_different(self.cluster, connection.cluster) {
-            Destination::New
-        } else {
-            Destination::Home
-        }
+    /// Whether a new connection leads to the home cluster. Two clusters can have the same ID.
+    pub(super) fn leads_home(&self, connection: &Connection) -> bool {
+        self.verdict(&connection.member) != Verdict::Foreign(connection.cluster)
+            && !are_different(self.cluster, connection.cluster)
     }
 
     /// Waits for the pending verdicts, and returns a host of another cluster if there is one.

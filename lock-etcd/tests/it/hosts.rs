@@ -86,16 +86,14 @@ async fn another_cluster_that_starts_later_stops_only_new_locks() {
 }
 
 #[tokio::test]
-async fn a_client_does_not_fail_over_to_a_host_of_another_cluster() {
+async fn a_client_moves_to_the_other_cluster_once_its_own_has_stopped() {
     need_etcd!();
     let mut home = EtcdServer::start();
     let client = EtcdBackend::connect_lazy(url([home.port(), SHARED.port()])).unwrap();
     assert!(is_refusal(try_new_lock(&client).await));
     home.stop();
-    eventually("the client notices", async || {
-        let error = try_new_lock(&client).await.unwrap_err();
-        let error = error.to_string();
-        error.contains("cannot connect") && error.contains("different clusters")
+    eventually("attempts succeed", async || {
+        try_new_lock(&client).await.is_ok()
     })
     .await;
 }
@@ -159,4 +157,11 @@ async fn a_frozen_host_that_is_no_member_stops_no_lock() {
     frozen.pause();
     let client = EtcdBackend::connect_lazy(url([SHARED.port(), frozen.port()])).unwrap();
     try_new_lock(&client).await.unwrap();
+    // Otherwise the wait would count against the timeout of the first attempt.
+    eventually("`connect` has waited for the host", async || {
+        let client = connect(&url([SHARED.port(), frozen.port()])).await;
+        let attempt = tokio::time::timeout(SECOND / 4, try_new_lock(&client)).await;
+        attempt.is_ok_and(|result| result.is_ok())
+    })
+    .await;
 }
