@@ -6,6 +6,7 @@ use std::sync::{Mutex, MutexGuard};
 
 use async_trait::async_trait;
 use futures_util::{TryFutureExt as _, TryStreamExt as _};
+use lock_core::backend::Moment;
 use lock_core::backend::kit::lock;
 use tokio_postgres::{Error, Statement};
 
@@ -52,6 +53,7 @@ pub(super) async fn set_up(
            set_config('default_transaction_isolation', 'read committed', false) \
          WHERE pg_backend_pid() = {process}"
     );
+    let sent = Moment::now();
     let reply = connection.send(&set_up).await;
     if let Some(failure) = reply.failure {
         return Err(failure);
@@ -59,7 +61,7 @@ pub(super) async fn set_up(
     // Behind a pooler, a row can be the reply to another client.
     let mut rows = reply.results.iter().flatten();
     let Some(row) = rows.find(|row| row.number(1) == Some(process.into())) else {
-        return Ok(Box::new(Serial::start(connection)));
+        return Ok(Box::new(Serial::start(connection, sent.elapsed())));
     };
     Ok(Box::new(Direct {
         connection,

@@ -64,8 +64,9 @@ struct Task {
 }
 
 impl Serial {
-    /// Starts the task on the current runtime.
-    pub(crate) fn start(wire: impl Wire) -> Self {
+    /// Starts the task on the current runtime. No round trip is known to be faster than
+    /// `round_trip`.
+    pub(crate) fn start(wire: impl Wire, round_trip: Duration) -> Self {
         let (queue, receiver) = mpsc::unbounded_channel();
         let (_alive, dropped) = oneshot::channel();
         let shared = Arc::<Shared>::default();
@@ -76,7 +77,7 @@ impl Serial {
         };
         Handle::current().spawn(boxed(async move {
             tokio::select! {
-                () = task.serve(wire) => {}
+                () = task.serve(wire, Pace::new(round_trip)) => {}
                 _ = dropped => {}
             }
             task.reject_remaining().await;
@@ -99,8 +100,7 @@ impl Serial {
 
 impl Task {
     /// Returns when the connection cannot be used any more.
-    async fn serve(&mut self, mut wire: impl Wire) {
-        let mut pace = Pace::new();
+    async fn serve(&mut self, mut wire: impl Wire, mut pace: Pace) {
         loop {
             tokio::select! {
                 biased;

@@ -3,6 +3,7 @@
 //! An sqlx connection runs one request at a time. It does not expose the process ID that
 //! distinguishes the server from a pooler either, so it is always [`Serial`].
 
+use std::time::Duration;
 use std::{fmt, mem};
 
 use async_trait::async_trait;
@@ -106,10 +107,12 @@ impl Driver for Sibling {
                 }
                 (_, error) => transient(&error),
             })?;
-        let connection = Serial::start(Owned {
+        let owned = Owned {
             listener: Some(listener),
             on_message,
-        });
+        };
+        // The next query measures the round trip.
+        let connection = Serial::start(owned, Duration::MAX);
         let shown = timeout(
             LOGIN_TIMEOUT,
             connection.query("SHOW transaction_read_only"),

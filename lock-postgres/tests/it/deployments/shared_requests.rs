@@ -45,6 +45,21 @@ async fn calls_share_a_request_but_no_transaction() {
     assert_eq!(transactions, CALLS.to_string());
 }
 
+/// The reply to a request arrives only after all its commits.
+#[tokio::test]
+async fn few_calls_share_a_request_if_commits_are_slow() {
+    let (server, _) = server_and_client().await;
+    server.sql(
+        "CREATE FUNCTION wait() RETURNS trigger LANGUAGE plpgsql
+             AS 'BEGIN PERFORM pg_sleep(0.2); RETURN NULL; END';
+         CREATE CONSTRAINT TRIGGER slow AFTER INSERT ON fencelock INITIALLY DEFERRED
+             FOR EACH ROW EXECUTE FUNCTION wait()",
+    );
+    let (results, requests) = take_permits(&server).await;
+    assert!(results.iter().all(is_granted), "{results:?}");
+    assert!(requests >= CALLS / 3, "{requests} requests");
+}
+
 /// A deferred trigger fails the commit, after the server has sent the rows of the grant.
 #[tokio::test]
 async fn an_error_in_a_statement_or_at_its_commit_fails_only_that_call() {
