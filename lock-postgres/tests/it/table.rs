@@ -149,6 +149,10 @@ async fn the_roles_of_supabases_http_api_lose_their_permissions() {
     let app = client_of(&server.url_for("app", "postgres")).await;
     app.migrate().await.unwrap();
     assert_eq!(grantees(), "anon app authenticated");
+    server.sql(
+        "CREATE ROLE reports; GRANT SELECT ON fencelock TO anon WITH GRANT OPTION;
+         SET ROLE anon; GRANT SELECT ON fencelock TO reports",
+    );
     // Replicas start together, while a backup reads the table.
     let backup = connect(&server.url()).await;
     let reading = backup.batch_execute("BEGIN; TABLE fencelock");
