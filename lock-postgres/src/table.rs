@@ -14,7 +14,7 @@ mod repair;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{AbortOnDrop, boxed};
+use lock_core::backend::kit::{AbortOnDrop, boxed, warn};
 use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio::time::{sleep, timeout};
 
@@ -130,8 +130,15 @@ impl Database {
         );
         let created = self.change(&create, "TABLE").await;
         // Another client may have created the table at the same time.
-        let found = self.examine_unambiguous().await;
-        found.or_else(|error| created.and(Err(error)))
+        let choice = self.find().await.or_else(|error| created.and(Err(error)))?;
+        if choice.has_several {
+            warn(
+                "the database now has several tables named fencelock, so a client that starts \
+                 without naming its schema gets no locks: add `?schema=` to the URLs of the other \
+                 clients",
+            );
+        }
+        choice.ambiguity.map_or(Ok(choice.layout), Err)
     }
 
     pub(crate) async fn migrate(&self) -> Result<(), BackendError> {

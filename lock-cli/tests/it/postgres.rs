@@ -204,3 +204,17 @@ fn status_names_the_prefix_of_a_job_that_it_is_given_by_its_whole_key() {
         }
     }
 }
+
+#[test]
+fn init_says_that_a_second_table_stops_the_clients_that_name_no_schema() {
+    let stage = Stage::new();
+    let server = PostgresServer::start();
+    server.sql("CREATE SCHEMA staging");
+    let init = |url: &str| said(stage.tool(["init"]), url, &[]);
+    assert_eq!(init(&server.url()), (0, "the store is ready\n".to_owned()));
+    assert_said(
+        init(&(server.url() + "?schema=staging")),
+        0,
+        "several tables",
+    );
+}

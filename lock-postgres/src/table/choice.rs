@@ -18,6 +18,8 @@ pub(super) struct Choice {
     /// The error for attempts, if other clients may find another table. Held locks can still be
     /// inspected, renewed and released.
     pub(super) ambiguity: Option<BackendError>,
+    /// Whether the database has another lock table.
+    pub(super) has_several: bool,
 }
 
 /// A row of `sql/tables.sql`.
@@ -75,6 +77,7 @@ pub(super) fn choose(rows: &[Row], schema: Option<&str>) -> Result<Choice, Backe
             Layout::Unmigrated
         },
         ambiguity: (has_several && !is_named).then(|| ambiguous(ours.schema, &others)),
+        has_several,
     })
 }
 
