@@ -44,7 +44,7 @@ Durations:
   waits without a limit.
 
 Messages:
-  Warnings, for example about a server that evicts locks, go to standard error. Cron mails any
+  Warnings, for example about an unencrypted password, go to standard error. Cron mails any
   output, so warnings about latency appear only with --verbose. With --busy-code 0, all warnings
   about the store need --verbose. Warnings about the job itself, such as a period that may be
   skipped, always appear. If --wait is longer than a minute, a waiting fencelock also logs when the
