@@ -49,6 +49,9 @@ pub struct AcquireRequest<'a> {
     pub park_for: Option<Duration>,
     /// The caller's timeout, if it is known. The caller drops the call when it expires.
     pub patience: Option<Duration>,
+    /// Whether a majority of a quorum has granted the lock to this owner, and the attempt only adds
+    /// the entry at one more member. A recovery pause does not delay it.
+    pub is_repair: bool,
 }
 
 /// How long a caller may wait for a lock.
@@ -90,7 +93,17 @@ impl<'a> AcquireRequest<'a> {
             max_silence: USUAL_SILENCE,
             park_for: None,
             patience: None,
+            is_repair: false,
         }
+    }
+
+    /// Whether the request would give a lock a new holder, so that a recovery pause delays it.
+    /// Hand-overs and repairs continue a lock that is held. Helper keys never pause either: a job
+    /// that could not record its success would run again.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn observes_pause(&self) -> bool {
+        self.from.is_none() && !self.is_repair && !self.key.__is_helper()
     }
 
     /// Sets the number of fencing tokens, limited to 1 to [`MAX_TOKENS`].

@@ -11,7 +11,7 @@ mod setters;
 
 pub use guard::GuardPolicy;
 pub use handoff::{LocalHandoff, PassingOn};
-pub(crate) use options::DEFAULT_RECHECK;
+pub(crate) use options::{DEFAULT_RECHECK, DEFAULT_TTL};
 pub use options::{LockOptions, MAX_TTL, MIN_TTL};
 pub use renewal::RenewalPolicy;
 pub(crate) use resolved::{

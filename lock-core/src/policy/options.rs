@@ -11,6 +11,9 @@ pub const MIN_TTL: Duration = Duration::from_millis(10);
 /// The longest ttl.
 pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The default ttl, and therefore the default recovery pause.
+pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(30);
+
 pub(crate) const DEFAULT_RECHECK: Duration = Duration::from_secs(1);
 
 /// How a lock is acquired, renewed and released. Invalid values are reported when a lock is used.
@@ -49,7 +52,7 @@ impl Default for LockOptions {
     /// drop, no label.
     fn default() -> Self {
         Self {
-            ttl: Duration::from_secs(30),
+            ttl: DEFAULT_TTL,
             retry: RetryPolicy::default(),
             renewal: RenewalPolicy::default(),
             guard: GuardPolicy::default(),

@@ -38,6 +38,7 @@ pub mod misplaced_password;
 mod operators;
 mod per_runtime;
 mod reconnecting;
+mod recovery;
 mod renewals;
 mod resolver;
 mod subscribers;
@@ -74,6 +75,7 @@ pub use {
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
+    self::recovery::{Pause, RecoveryPause, ServerHistory},
     crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},
 };

@@ -5,6 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::runtime::clock::{Deadline, Moment};
+
 /// The error of a [`LockBackend`](crate::LockBackend).
 ///
 /// The kind decides how lock-core reacts. The [`source`](Error::source) is the error of the client
@@ -80,7 +82,15 @@ pub enum BackendErrorCause {
     Permission,
     /// The server reports that it may delete held locks when its memory is full.
     Eviction,
+    /// The server may have lost locks in a restart or a failover, and grants no new one for a
+    /// while. [`BackendError::pause_left`] returns how long.
+    RecoveryPause,
 }
+
+/// The source of an error with the cause [`BackendErrorCause::RecoveryPause`].
+#[derive(Debug, thiserror::Error)]
+#[error("the recovery pause has not ended")]
+struct PauseEnd(Deadline);
 
 impl BackendError {
     /// A [`Transient`](BackendErrorKind::Transient) error.
@@ -99,6 +109,13 @@ impl BackendError {
     #[must_use]
     pub fn unknown(message: impl Into<String>) -> Self {
         Self::new(BackendErrorKind::Unknown, message)
+    }
+
+    /// The error of an attempt that was not sent, because the store grants no lock before `end`.
+    pub(crate) fn paused(message: impl Into<String>, end: Deadline) -> Self {
+        Self::transient(message)
+            .with_cause(BackendErrorCause::RecoveryPause)
+            .with_source(PauseEnd(end))
     }
 
     /// The error of a request that got no response within `timeout`.
@@ -209,6 +226,15 @@ impl BackendError {
     #[must_use]
     pub const fn known_cause(&self) -> Option<BackendErrorCause> {
         self.cause
+    }
+
+    /// The time until the [recovery pause](BackendErrorCause::RecoveryPause) ends, which is zero
+    /// afterwards. Returns `None` if the error has another cause, or if the request may have been
+    /// applied.
+    #[must_use]
+    pub fn pause_left(&self) -> Option<Duration> {
+        let PauseEnd(end) = self.client_error()?.downcast_ref()?;
+        (self.kind == BackendErrorKind::Transient).then(|| end.left(&Moment::now()))
     }
 
     /// The message without the advice.

@@ -18,13 +18,15 @@ enum Reserved {
 }
 
 /// All kinds of helpers. A new kind is [`Reserved::Name`].
-const KINDS: [(&str, Reserved); 20] = [
+const KINDS: [(&str, Reserved); 21] = [
     ("fence", Reserved::Ending),
     ("line", Reserved::Ending),
     ("wake", Reserved::Ending),
     ("queue", Reserved::Name),
     ("next", Reserved::Name),
     ("candidates", Reserved::Name),
+    // The marker of the recovery pause, which belongs to a store and not to one lock.
+    ("recovery", Reserved::Name),
     // The notes about the runs of a job.
     ("running", Reserved::Name),
     ("kept", Reserved::Name),

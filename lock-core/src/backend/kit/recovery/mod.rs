@@ -1,0 +1,168 @@
+//! The recovery pause: decides how long a server that may have lost locks grants no new one. It
+//! does no I/O. A store supplies the facts, and turns the result into an error.
+//!
+//! The invariant: **if a server has replaced another one that was in use, it grants no lock until
+//! one pause after the replacement.** The old server has renewed no lock since then, so every
+//! holder whose ttl is at most the pause has passed its deadline.
+//!
+//! A server has an *identity*, which changes whenever it may have lost data. A *marker* in the
+//! store records when the present identity was first seen, and when another one was last used.
+//! The marker can be lost together with the locks. So a holder notices that its connection has
+//! closed, and *reports* the identity that it remembers. A new server waits briefly for that.
+//!
+//! | Another identity was used | The server was restarted or promoted | New grants wait |
+//! |---|---|---|
+//! | recently | yes | until one pause after that event |
+//! | long ago | yes | for reports: 2 s from the first sight |
+//! | never | it was restarted | for reports: 2 s from the start |
+//! | | otherwise | not at all |
+//!
+//! The result depends only on facts that all clients share, so they agree on the end of a pause.
+
+use std::fmt::Display;
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::invalid_url;
+use crate::policy::DEFAULT_TTL;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::types::error::BackendError;
+
+#[cfg(test)]
+mod simulation;
+#[cfg(test)]
+mod tests;
+
+/// The setting of the recovery pause. The default is 30 s, the default ttl. Zero turns it off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct RecoveryPause(Duration);
+
+/// What a server and its marker report. Each value is an age on the server's clock.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ServerHistory {
+    /// Since a client first saw the server's present identity.
+    pub first_seen: Duration,
+    /// Since the last known use of another identity. `None` if no other one is known.
+    pub previous_use: Option<Duration>,
+    /// A lower bound for the time since the server's start. `None` if that start lost no locks.
+    pub restart: Option<Duration>,
+    /// A lower bound for the time since the server's promotion, which is zero if the server does
+    /// not date it. `None` if the server was not promoted.
+    pub promotion: Option<Duration>,
+}
+
+/// A wait that new grants must observe.
+#[derive(Debug, Clone, Copy)]
+pub struct Pause {
+    /// When the store must inspect the server again.
+    pub end: Deadline,
+    /// Whether the server has replaced one that was in use. Otherwise it only waits for reports.
+    pub is_recovery: bool,
+}
+
+impl RecoveryPause {
+    /// No pause.
+    pub const OFF: Self = Self(Duration::ZERO);
+
+    /// How long a new server waits for the reports of holders. Callers sleep through a wait of
+    /// this length, so it is never an error.
+    pub const REPORT_WAIT: Duration = Duration::from_secs(2);
+
+    /// How often a holder checks that its connection is open, and otherwise tries to report.
+    pub const REPORT_INTERVAL: Duration = Duration::from_millis(500);
+
+    /// How often a client that attempts or holds locks records that use in the marker.
+    pub const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
+
+    /// How long the marker lasts after its last use, so that a snapshot of a month ago has it.
+    pub const MARKER_LIFETIME: Duration = Duration::from_secs(35 * 24 * 60 * 60);
+
+    /// Creates the setting for a pause of `length`.
+    #[must_use]
+    pub const fn new(length: Duration) -> Self {
+        Self(length)
+    }
+
+    /// The length of the pause.
+    #[must_use]
+    pub const fn length(self) -> Duration {
+        self.0
+    }
+
+    /// Whether the pause is turned off. The store then needs no marker.
+    #[must_use]
+    pub const fn is_off(self) -> bool {
+        self.0.is_zero()
+    }
+
+    /// How long before the first sight of a server the use of another one counts as recent. A
+    /// marker lags by one refresh interval, and the rest allows for a replica that lags too.
+    #[must_use]
+    pub fn recent_use(self) -> Duration {
+        self.0.saturating_add(Self::REFRESH_INTERVAL.mul_f64(2.5))
+    }
+
+    /// Returns the wait for new grants, if there is one. `now` is the time of the server's reply.
+    #[must_use]
+    pub fn decide(self, history: &ServerHistory, now: &Moment) -> Option<Pause> {
+        let event = match history.previous_use {
+            Some(_) => history.restart.into_iter().chain(history.promotion).min(),
+            None => history.restart,
+        };
+        // The event precedes the first sight of the identity that it has created.
+        let age = event?.max(history.first_seen);
+        let recovery = self.0.saturating_sub(age);
+        let gap = |previous: Duration| previous.saturating_sub(history.first_seen);
+        let (wait, is_recovery) = match history.previous_use.map(gap) {
+            Some(gap) if gap < self.recent_use() => (recovery, true),
+            Some(_) => (Self::REPORT_WAIT.saturating_sub(history.first_seen), false),
+            None => (Self::REPORT_WAIT.saturating_sub(age), false),
+        };
+        let wait = wait.min(recovery);
+        (!wait.is_zero()).then(|| Pause {
+            end: now.after(wait),
+            is_recovery,
+        })
+    }
+}
+
+impl Default for RecoveryPause {
+    fn default() -> Self {
+        // Most tests of this workspace start a server and restart it, and are not about the pause.
+        #[cfg(feature = "test-util")]
+        if std::env::var_os("FENCELOCK_TEST_WITHOUT_RECOVERY_PAUSE").is_some() {
+            return Self::OFF;
+        }
+        Self(DEFAULT_TTL)
+    }
+}
+
+/// Parses the value of the URL parameter `recovery_pause`.
+impl FromStr for RecoveryPause {
+    type Err = BackendError;
+
+    fn from_str(text: &str) -> Result<Self, BackendError> {
+        // humantime panics on one particular sum of several parts, which is longer than this.
+        let length = humantime::parse_duration(if text.len() > 20 { "" } else { text });
+        let reason = "`recovery_pause` must be a duration, such as 30s, or 0 for no pause";
+        length.map(Self).map_err(|_| invalid_url(reason))
+    }
+}
+
+impl Pause {
+    /// The error of an attempt that was not sent to `server` because of this pause.
+    #[must_use]
+    pub fn error(&self, server: impl Display) -> BackendError {
+        let seconds = self.end.left(&Moment::now()).as_secs_f64().ceil();
+        let cause = if self.is_recovery {
+            "was restarted or promoted, and may have lost locks"
+        } else {
+            "is new, and waits for the holders of locks that it may have lost"
+        };
+        let text = format!("{server} {cause}: its recovery pause ends in {seconds} s");
+        BackendError::paused(text, self.end).with_advice(
+            "new locks wait until then. `recovery_pause` in the URL or `with_recovery_pause` sets \
+             the length",
+        )
+    }
+}
