@@ -77,6 +77,7 @@ fn main() -> ExitCode {
         server: RedisServer::start(),
         only: arguments.contestants.clone(),
     };
+    rotation::wait_for_new_servers();
     let (start, before) = (Instant::now(), load());
     let (mut reached, mut sections) = (Vec::new(), String::new());
     let mut outcomes = headline::Outcomes::new();

@@ -1,5 +1,8 @@
 //! Contestants take turns, so that other load on the machine affects all of them alike.
 
+use std::time::Duration;
+
+use fencelock::backend::kit::RecoveryPause;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::client::Target;
@@ -20,6 +23,12 @@ pub(crate) fn runtime(threads: usize) -> Runtime {
         .enable_all()
         .build()
         .expect("a runtime")
+}
+
+/// Waits until Redis servers that have just started grant locks immediately. A new server waits for
+/// reports, and rounds its uptime to seconds.
+pub(crate) fn wait_for_new_servers() {
+    std::thread::sleep(RecoveryPause::REPORT_WAIT + Duration::from_secs(1));
 }
 
 impl Environment {

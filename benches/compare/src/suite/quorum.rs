@@ -9,7 +9,7 @@ use crate::contestants;
 use crate::contestants::ours::OnQuorum;
 use crate::goal::Bound::{AtLeast, AtMost};
 use crate::goal::Goal;
-use crate::rotation::{Environment, Outcome, rotate};
+use crate::rotation::{Environment, Outcome, rotate, wait_for_new_servers};
 use crate::server::RedisServer;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::Contended;
@@ -97,6 +97,7 @@ fn crowd_on_quorum(
     processes: usize,
 ) -> Outcome {
     let servers: Vec<_> = (0..servers).map(|_| RedisServer::start()).collect();
+    wait_for_new_servers();
     let urls: Vec<_> = servers.iter().map(RedisServer::url).collect();
     let mut contended = Contended {
         environment,

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use super::pairs::TIME;
 use crate::client::{Client, Target, Workload};
-use crate::rotation::{Environment, Run, Sample};
+use crate::rotation::{Environment, Run, Sample, wait_for_new_servers};
 use crate::server::RedisServer;
 
 /// The wall time until the lock is granted.
@@ -29,6 +29,7 @@ pub(crate) struct Rounds<'a> {
 impl<'a> Rounds<'a> {
     pub(crate) fn new(environment: &'a Environment, servers: usize, count: usize) -> Self {
         let servers: Vec<_> = (0..servers).map(|_| RedisServer::start()).collect();
+        wait_for_new_servers();
         Self {
             environment,
             urls: servers.iter().map(RedisServer::url).collect(),
