@@ -1,5 +1,5 @@
-//! Waiters that poll, and a failover of Redis with many locks. They need many round trips within
-//! one time limit, so no other program may run at the same time.
+//! Waiters that poll. They need many round trips within one time limit, so no other program may run
+//! at the same time.
 #![cfg(all(feature = "postgres", feature = "redis", unix))]
 #![allow(
     clippy::arithmetic_side_effects,
@@ -10,8 +10,6 @@
     reason = "tests"
 )]
 
-#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
-mod failover;
 mod pollers;
 #[allow(
     dead_code,

@@ -1,6 +1,6 @@
 //! A failover to a replica while 200 locks are held and waited for: every task ends, no lock that
-//! the replica had is lost, and each loss is signalled in time. Prints the measured times. They are
-//! listed in `docs/benchmarks.md`.
+//! the replica had is lost, each loss is signalled in time, and no lock has two holders. Prints the
+//! measured times. They are listed in `docs/benchmarks.md`.
 #![allow(clippy::disallowed_methods, reason = "times are measured here")]
 
 use std::io::Write as _;
@@ -14,7 +14,7 @@ use tokio::task::{JoinHandle, block_in_place};
 use crate::ALONE;
 use crate::support::*;
 
-/// Longer than a failover takes.
+/// The default of the ttl and of the recovery pause. Longer than a failover takes.
 const LONG: Duration = Duration::from_secs(30);
 
 /// Every 3.3 s.
@@ -61,9 +61,9 @@ async fn hold(
     for name in &names[..HELD / 2] {
         holds.push(take(name, true).await);
     }
-    // Each with its counter.
+    // Each with its counter, and the marker of the recovery pause.
     eventually("the replica has them", async || {
-        replica.cli(&["DBSIZE"]).integer() >= i64::try_from(HELD).unwrap()
+        replica.cli(&["DBSIZE"]).integer() > i64::try_from(HELD).unwrap()
     })
     .await;
     cut_off();
@@ -165,32 +165,26 @@ fn report(what: &str, killed: Instant, failover: Duration, stall: Duration, outc
             let (told, _) = outcome.lost.as_ref()?;
             Some(told.saturating_duration_since(outcome.granted))
         });
-        let mut overlaps: Vec<_> = overlaps.filter(|overlap| !overlap.is_zero()).collect();
-        overlaps.sort();
-        let median = overlaps.get(overlaps.len() / 2).copied();
-        let longest = overlaps.last().copied().unwrap_or_default();
+        let overlaps = overlaps.filter(|overlap| !overlap.is_zero()).count();
         say(format_args!(
             "  {} {which}: {} lost; reported at most {latest:.1?} after the kill and {late:.0?} after the deadline",
             half.len(),
             losses.clone().count(),
         ));
-        say(format_args!(
-            "    held by two at once: {}; median {:.2?}, longest {longest:.2?}",
-            overlaps.len(),
-            median.unwrap_or_default(),
-        ));
+        say(format_args!("    with two holders: {overlaps}"));
         // Without any loss, this would show nothing.
         assert_eq!(losses.count() == 0, replicated, "{what}: locks {which}");
-        // The old holder's remaining validity bounds it.
-        assert!(longest <= LONG + SLACK + stall);
+        assert_eq!(overlaps, 0, "{what}: locks {which}");
     }
 }
 
-/// Kills a server with `fail_over`, which returns when another one has taken over.
+/// Kills a server with `fail_over`, which returns when another one has taken over. `unused` is a
+/// lock on that server that nobody has held.
 async fn measure(
     what: &str,
     holds: Vec<Hold>,
     waits: Vec<JoinHandle<(Instant, u64)>>,
+    unused: DistributedLock,
     fail_over: impl FnOnce(),
 ) {
     sleep(500 * MS).await;
@@ -198,16 +192,25 @@ async fn measure(
     block_in_place(fail_over);
     let failover = killed.elapsed();
     let outcomes = outcomes(holds, waits, Instant::now() + KEPT);
-    let (outcomes, stall) = stall::measure(outcomes).await;
+    let new_lock = async {
+        let asked = Instant::now();
+        let _guard = unused.acquire().await.unwrap();
+        asked.elapsed()
+    };
+    let ((outcomes, stall), waited) = tokio::join!(stall::measure(outcomes), new_lock);
     report(what, killed, failover, stall, &outcomes);
+    say(format_args!(
+        "  a new lock waits for {waited:.1?} after the failover"
+    ));
 }
 
 /// Locks of one client library, and of the other one.
 fn locks_of_both(redis: BackendBuilder, fred: FredBackendBuilder, redis_holds: bool) -> [Locks; 2] {
-    let (redis, fred) = (
-        redis.with_connect_timeout(3 * SECOND),
-        fred.with_connect_timeout(3 * SECOND),
-    );
+    let redis = redis.with_connect_timeout(3 * SECOND);
+    let fred = fred.with_connect_timeout(3 * SECOND);
+    // The scripts that run the tests turn the default off.
+    let redis = redis.with_recovery_pause(LONG);
+    let fred = fred.with_recovery_pause(LONG);
     let redis = redis.with_response_timeout(3 * SECOND).connect_lazy();
     let fred = fred.with_response_timeout(3 * SECOND).connect_lazy();
     let mut both = [Locks::new(redis.unwrap()), Locks::new(fred.unwrap())];
@@ -227,7 +230,7 @@ async fn fail_over_behind_sentinel(redis_holds: bool) {
     let replica = &sentinel.servers[1 - before];
     let holds = hold(&ours, &names, replica, || sentinel.pause_replication()).await;
     let waits = wait(&theirs, &names);
-    measure("Sentinel", holds, waits, || {
+    measure("Sentinel", holds, waits, theirs.lock("unused"), || {
         sentinel.kill_primary();
         sentinel.wait_for_failover(before);
     })
@@ -244,7 +247,8 @@ async fn fail_over_in_a_cluster(redis_holds: bool) {
     // All at one master.
     let slot = cluster.slot_of("lock");
     let before = cluster.master_of(slot);
-    let names: Vec<_> = names_on(&cluster, before).take(HELD).collect();
+    let mut names: Vec<_> = names_on(&cluster, before).take(HELD + 1).collect();
+    let unused = theirs.lock(names.pop().unwrap());
     // And one at another master, which the failover does not concern.
     let elsewhere = names_on(&cluster, (before + 1) % 3).next().unwrap();
     let bystander = ours.lock(elsewhere).with_ttl(LONG);
@@ -252,7 +256,7 @@ async fn fail_over_in_a_cluster(redis_holds: bool) {
     let replica = &cluster.nodes[before + 3];
     let holds = hold(&ours, &names, replica, || cluster.pause_replication(before)).await;
     let waits = wait(&theirs, &names);
-    measure("Cluster", holds, waits, || {
+    measure("Cluster", holds, waits, unused, || {
         cluster.nodes[before].stop();
         cluster.wait_for_failover(slot, before);
     })
