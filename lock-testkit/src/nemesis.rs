@@ -217,6 +217,11 @@ async fn inject_into_server(fault: Fault, server: &Arc<Mutex<RedisServer>>) {
         }
         Fault::FlushData => with_server(server, |server| expect_ok(server, &["FLUSHALL"])).await,
         Fault::RestartServer => with_server(server, RedisServer::restart_empty).await,
+        Fault::RestartFromSnapshot(time) => {
+            with_server(server, |server| expect_ok(server, &["SAVE"])).await;
+            tokio::time::sleep(time).await;
+            with_server(server, RedisServer::restart).await;
+        }
         _ => unreachable!("{fault} is not a fault of the server"),
     }
 }

@@ -21,6 +21,9 @@ pub struct Settings {
     pub longest_entry: Duration,
     /// Whether the server may lose its data, which breaks mutual exclusion.
     pub lose_data: bool,
+    /// Whether the server sometimes restarts, empty or from a snapshot. The recovery pause covers
+    /// these losses. It has no effect together with `lose_data`.
+    pub restarts: bool,
 }
 
 impl Settings {
@@ -34,6 +37,7 @@ impl Settings {
             processes,
             longest_entry: Duration::from_secs(1),
             lose_data: false,
+            restarts: false,
         }
     }
 
@@ -48,6 +52,13 @@ impl Settings {
     #[must_use]
     pub const fn with_lost_data(mut self, lose_data: bool) -> Self {
         self.lose_data = lose_data;
+        self
+    }
+
+    /// Sets whether the server sometimes restarts, empty or from a snapshot.
+    #[must_use]
+    pub const fn with_restarts(mut self, restarts: bool) -> Self {
+        self.restarts = restarts;
         self
     }
 }
@@ -95,6 +106,8 @@ pub enum Fault {
     FlushData,
     /// The server is killed and restarts without data.
     RestartServer,
+    /// The server saves a snapshot. After this time it is killed, and restarts from that snapshot.
+    RestartFromSnapshot(Duration),
 }
 
 /// A kind of request.
@@ -131,7 +144,8 @@ impl Fault {
             | Self::Request(_, _, time)
             | Self::LoseMessages(time)
             | Self::PauseClients { time, .. }
-            | Self::StopServer(time) => *time,
+            | Self::StopServer(time)
+            | Self::RestartFromSnapshot(time) => *time,
             Self::Cut
             | Self::FlushScripts
             | Self::KillClients { .. }
@@ -143,7 +157,10 @@ impl Fault {
     /// Whether the store loses its data, which breaks mutual exclusion.
     #[must_use]
     pub const fn loses_data(&self) -> bool {
-        matches!(self, Self::FlushData | Self::RestartServer)
+        matches!(
+            self,
+            Self::FlushData | Self::RestartServer | Self::RestartFromSnapshot(_)
+        )
     }
 
     /// The name of this kind of fault.
@@ -166,6 +183,7 @@ impl Fault {
             Self::StopServer(_) => "server stopped",
             Self::FlushData => "data flushed",
             Self::RestartServer => "server restarted empty",
+            Self::RestartFromSnapshot(_) => "server restarted from a snapshot",
         }
     }
 }
@@ -225,6 +243,9 @@ impl Schedule {
                 &mut rng,
                 if settings.lose_data {
                     &[0, 1, 2, 3, 4, 5, 6]
+                } else if settings.restarts {
+                    // Seldom, because no lock is granted during the pause that follows.
+                    &[0, 0, 1, 1, 2, 2, 3, 4, 7]
                 } else {
                     &[0, 0, 1, 2, 3, 4]
                 },
@@ -309,6 +330,7 @@ fn server_fault(kind: u8, _: &Settings, rng: &mut Rng) -> Fault {
         },
         4 => Fault::StopServer(between(rng, 20, 600)),
         5 => Fault::FlushData,
+        7 if rng.bool() => Fault::RestartFromSnapshot(between(rng, 100, 1000)),
         _ => Fault::RestartServer,
     }
 }
@@ -366,6 +388,8 @@ mod tests {
         assert_eq!(kinds(&settings(1)).len(), 14);
         let losing = settings(1).with_lost_data(true);
         assert_eq!(kinds(&losing).len(), 16);
+        let restarting = kinds(&settings(1).with_restarts(true));
+        assert!(restarting.len() == 16 && !restarting.contains("data flushed"));
         let lost = |settings: &Settings| {
             let faults = Schedule::new(settings).faults();
             faults

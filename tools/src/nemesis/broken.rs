@@ -23,10 +23,11 @@ pub(super) enum Broken {
     Progress,
     Leak,
     Timeout,
+    Pause,
 }
 
 impl Broken {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 12] = [
         Self::Lock,
         Self::Clock,
         Self::Token,
@@ -38,6 +39,7 @@ impl Broken {
         Self::Progress,
         Self::Leak,
         Self::Timeout,
+        Self::Pause,
     ];
 
     /// Whether a store with these capabilities has the rule.
@@ -46,9 +48,13 @@ impl Broken {
             Self::Token | Self::Leader => store.fencing,
             Self::Limit => store.shared,
             Self::Keep | Self::Shortening => store.any_ttl,
-            Self::Lock | Self::Clock | Self::Set | Self::Progress | Self::Leak | Self::Timeout => {
-                true
-            }
+            Self::Lock
+            | Self::Clock
+            | Self::Set
+            | Self::Progress
+            | Self::Leak
+            | Self::Timeout
+            | Self::Pause => true,
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use lexopt::prelude::*;
 
 use super::broken::Broken;
+use super::plan::QUIET_TTL;
 use crate::{NO_OPTION, Result, number};
 
 pub(super) const HELP: &str = "\
@@ -25,7 +26,8 @@ merged_renewals.
 
 Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                [--patience N] [--linger] [--broken HOW] [--schedule]
-               [--client redis|fred|both] [--lose-data | --sentinel] [--etcd]
+               [--client redis|fred|both]
+               [--restarts | --lose-data | --sentinel] [--etcd]
 
   --url URL      the store. Repeat it for a quorum. A proxy is put in front of
                  each host:port, so include the port, and for TLS use a
@@ -58,14 +60,19 @@ Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
                    progress    one process never gets a set
                    leak        one process leaves a lock behind
                    timeout     holders give up on slow responses
+                   pause       no recovery pause. Needs --restarts
   --schedule     only prints the faults and their times
   -h, --help     this text
 
 Without --url:
   --client NAME  redis, fred or both. Default: redis
-  --lose-data    also flushes the server, and restarts it empty. Then two
-                 processes can hold a lock until the first one's deadline,
-                 but the register still accepts no stale write
+  --restarts     also kills the server, and restarts it empty or from a
+                 snapshot. The clients have a recovery pause of 4 s, their
+                 longest ttl, so no lock may have too many holders
+  --lose-data    also flushes the server, and restarts it empty, without a
+                 recovery pause. Then two processes can hold a lock until the
+                 first one's deadline, but the register still accepts no stale
+                 write
   --sentinel     starts a primary, a replica and three sentinels. In the end it
                  triggers a failover, and makes one sentinel stale
   --etcd         starts three members of the etcd in FENCELOCK_ETCD_SERVER, in
@@ -97,6 +104,7 @@ pub(super) struct Options {
     pub(super) broken: Option<Broken>,
     pub(super) only_schedule: bool,
     pub(super) client: Client,
+    pub(super) restarts: bool,
     pub(super) lose_data: bool,
     pub(super) sentinel: bool,
     pub(super) etcd: bool,
@@ -117,6 +125,7 @@ impl Options {
             broken: None,
             only_schedule: false,
             client: Client::Redis,
+            restarts: false,
             lose_data: false,
             sentinel: false,
             etcd: false,
@@ -144,6 +153,7 @@ impl Options {
                 Long("broken") => options.broken = Some(parser.value()?.string()?.parse()?),
                 Long("schedule") => options.only_schedule = true,
                 Long("client") => options.client = parser.value()?.string()?.parse()?,
+                Long("restarts") => options.restarts = true,
                 Long("lose-data") => options.lose_data = true,
                 Long("sentinel") => options.sentinel = true,
                 Long("etcd") => options.etcd = true,
@@ -152,11 +162,12 @@ impl Options {
                 other => return Err(other.unexpected().into()),
             }
         }
-        let needs_own_servers =
-            options.lose_data || options.sentinel || options.client != Client::Redis;
+        let modes = [options.restarts, options.lose_data, options.sentinel];
+        let modes = modes.into_iter().filter(|is_set| *is_set).count();
+        let needs_own_servers = modes > 0 || options.client != Client::Redis;
         if needs_own_servers && !options.urls.is_empty() {
             return Err(
-                "--client, --lose-data and --sentinel cannot be used with --url: \
+                "--client, --restarts, --lose-data and --sentinel cannot be used with --url: \
                         they are for servers that the nemesis starts"
                     .into(),
             );
@@ -164,10 +175,21 @@ impl Options {
         if options.etcd && (needs_own_servers || !options.urls.is_empty()) {
             return Err("--etcd cannot be used with --url, or with the options for Redis".into());
         }
-        if options.lose_data && options.sentinel {
-            return Err("--lose-data cannot be used with --sentinel".into());
+        if modes > 1 {
+            return Err("use only one of --restarts, --lose-data and --sentinel".into());
+        }
+        if options.broken == Some(Broken::Pause) && !options.restarts {
+            return Err("--broken pause needs --restarts".into());
         }
         Ok(Some(options))
+    }
+
+    /// The recovery pause of the clients, if it is not the default.
+    pub(super) fn recovery_pause(&self) -> Option<Duration> {
+        if self.lose_data || self.broken == Some(Broken::Pause) {
+            return Some(Duration::ZERO);
+        }
+        self.restarts.then_some(QUIET_TTL)
     }
 
     /// Whether the server is paused and disturbed during the storms.
@@ -184,6 +206,9 @@ impl fmt::Display for Options {
             "--seconds {} --processes {} --seed {}",
             self.seconds, self.processes, self.seed
         )?;
+        if self.restarts {
+            f.write_str(" --restarts")?;
+        }
         if self.lose_data {
             f.write_str(" --lose-data")?;
         }

@@ -26,6 +26,7 @@ pub(super) struct Events {
     pub(super) faults: usize,
     pub(super) stale_writes: Option<usize>,
     pub(super) late_copies: Option<usize>,
+    pub(super) restarts: Option<usize>,
 }
 
 impl Events {
@@ -43,6 +44,7 @@ impl Events {
             ("faults", Some(self.faults), seconds / 4),
             ("stale writes refused", self.stale_writes, stale),
             ("late copies", self.late_copies, 1),
+            ("restarts", self.restarts, 1),
         ]
         .into_iter()
         .find_map(|(what, count, least)| {
@@ -181,11 +183,14 @@ mod tests {
             faults: 5,
             stale_writes: None,
             late_copies: None,
+            restarts: None,
         };
         assert_eq!(events.lack(), None);
         let lacks = |events: Events, what: &str| {
             assert_eq!(events.lack(), Some(format!("{what} are needed")));
         };
+        events.restarts = Some(0);
+        lacks(events, "restarts: 0, at least 1");
         events.late_copies = Some(0);
         lacks(events, "late copies: 0, at least 1");
         events.stale_writes = Some(0);

@@ -67,6 +67,7 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         faults: injected.kinds.len(),
         stale_writes: (capabilities.fencing).then(|| count_refused(&register.writes())),
         late_copies: None,
+        restarts: options.restarts.then_some(injected.losses.len()),
     };
     let (mut injected, mut flaws) = (Injected::default(), Vec::new());
     let planned = Storm::planned(options);
@@ -124,13 +125,19 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
 
     let (history, writes) = (merge(folder.path(), options.broken)?, register.writes());
     let late_copies = injected.kinds.iter().filter(|kind| **kind == LATE_COPY);
+    // With a recovery pause, a restart explains no overlap.
+    let excuses: &[_] = if options.restarts {
+        &[]
+    } else {
+        &injected.losses
+    };
     let mut outcome = Outcome {
         events: Events {
             late_copies: has_proxies.then_some(late_copies.count()),
             ..count_events(&injected, &progress)
         },
         processes: (options.processes, started),
-        audit: Audit::of(&history, &writes, &injected.losses),
+        audit: Audit::of(&history, &writes, excuses),
         faults: injected.kinds,
         history,
         writes,

@@ -51,6 +51,7 @@ impl Storm {
             } else {
                 LONGEST_ENTRY
             })
+            .with_restarts(options.restarts)
             .with_lost_data(options.lose_data);
         let mut rng = Rng::with_seed(!seed);
         let track = |_| draw_track(&mut rng, time, options.urls.len());

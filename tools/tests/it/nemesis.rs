@@ -30,7 +30,7 @@ fn a_quorum_of_a_primary_and_its_replicas_is_refused() {
 #[test]
 fn options_for_servers_of_the_nemesis_are_refused_with_a_url() {
     let server = RedisServer::start();
-    for option in ["--lose-data", "--sentinel", "--client fred"] {
+    for option in ["--restarts", "--lose-data", "--sentinel", "--client fred"] {
         nemesis(option, &[server.url()]).assert(2, "--sentinel cannot be used with --url");
     }
     nemesis("--etcd", &[server.url()]).assert(2, "--etcd cannot be used with --url");

@@ -3,7 +3,7 @@
 
 use lock_testkit::server::{Directory, PostgresServer, RedisServer};
 
-use crate::runs::{ALL_KINDS, run_soundly};
+use crate::runs::{ALL_KINDS, nemesis, run_soundly};
 
 #[test]
 fn redis_keeps_its_promises_with_both_clients() {
@@ -11,9 +11,23 @@ fn redis_keeps_its_promises_with_both_clients() {
 }
 
 #[test]
-fn redis_keeps_its_promises_with_lingering_locks() {
-    let output = run_soundly("--linger --processes 3", &[], &ALL_KINDS);
+fn redis_keeps_its_promises_with_restarts_and_lingering_locks() {
+    let arguments = "--restarts --linger --client both --processes 3";
+    let output = run_soundly(arguments, &[], &ALL_KINDS);
     output.assert(0, " --linger");
+    output.assert(0, "server restarted");
+}
+
+/// One restart may not cause an overlap, so only the long runs have this control.
+#[test]
+fn redis_has_overlaps_after_restarts_without_the_recovery_pause() {
+    if std::env::var_os("FENCELOCK_NEMESIS_SECONDS").is_none() {
+        return;
+    }
+    let output = nemesis("--restarts --broken pause --processes 3 --seconds 60", &[]);
+    output.assert(1, "\nNOT SOUND\n");
+    std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
+    assert!(output.number("\noverlaps: ") > 0, "{output}");
 }
 
 #[test]

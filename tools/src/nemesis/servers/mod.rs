@@ -7,6 +7,7 @@ use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use fencelock::backend::kit::RecoveryPause;
 use lock_testkit::History;
 use lock_testkit::nemesis::{self, Done, Processes, Schedule};
 use lock_testkit::proxy::Proxy;
@@ -29,6 +30,8 @@ pub(super) enum Servers {
         /// It knows the protocol, so it can lose single replies and wake-ups.
         proxy: Proxy,
         client: Client,
+        /// The end of each URL.
+        query: String,
     },
     Sentinel(Sentinels),
     Etcd(Members),
@@ -46,10 +49,12 @@ impl Servers {
             return Self::Sentinel(Sentinels::start(options.client));
         }
         let server = RedisServer::start();
+        let query = |pause: Duration| format!("?recovery_pause={}s", pause.as_secs());
         Self::Redis {
             proxy: Proxy::start(server.port()).await,
             server: Arc::new(Mutex::new(server)),
             client: options.client,
+            query: options.recovery_pause().map(query).unwrap_or_default(),
         }
     }
 
@@ -57,8 +62,14 @@ impl Servers {
     pub(super) fn urls(&self, number: usize) -> Vec<String> {
         match self {
             Self::Given(urls) => urls.clone(),
-            Self::Redis { proxy, client, .. } => {
-                vec![format!("{}{}", client.scheme_prefix(number), proxy.url())]
+            Self::Redis {
+                proxy,
+                client,
+                query,
+                ..
+            } => {
+                let scheme = client.scheme_prefix(number);
+                vec![format!("{scheme}{}{query}", proxy.url())]
             }
             Self::Sentinel(sentinels) => sentinels.urls(number),
             Self::Etcd(members) => members.urls(number),
@@ -113,6 +124,8 @@ impl Servers {
                 let left = server.cli(&["PTTL", &key]).integer();
                 let longest = if key.ends_with(":queue") {
                     LONGEST_QUEUE
+                } else if key.ends_with(":recovery") {
+                    RecoveryPause::MARKER_LIFETIME
                 } else {
                     QUIET_TTL
                 };
