@@ -199,6 +199,25 @@ async fn connecting_needs_no_answer_to_the_inspection() {
 }
 
 #[tokio::test]
+async fn connecting_waits_for_the_inspection_of_a_slow_server() {
+    let server = evicting_server();
+    let proxy = Proxy::start(server.port()).await;
+    let gate = Gate::new();
+    let held = proxy.on(inspections()).action(Action::hold_request(&gate));
+    // The default response timeout is 10 s.
+    let builder = Backend::builder(proxy.url());
+    let connecting = builder.with_connect_timeout(LASTING).connect();
+    let time_passes = async {
+        held.reach(1).await;
+        jump_ahead(3 * SECOND).await;
+        sleep(20 * MS).await;
+        gate.open();
+    };
+    let error = tokio::join!(connecting, time_passes).0.unwrap_err();
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
+}
+
+#[tokio::test]
 async fn a_user_who_may_not_ask_gets_locks() {
     let server = evicting_server();
     server.add_user("least", "pw", LEAST_RIGHTS);
