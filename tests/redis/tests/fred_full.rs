@@ -1,10 +1,11 @@
-//! The suite on each deployment, with fred.
+//! The suite on each deployment, and the recovery pause, with fred.
 #![cfg(unix)]
 
 mod fred {
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
 }
+mod recovery;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod setups;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]

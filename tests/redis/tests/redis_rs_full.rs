@@ -1,10 +1,11 @@
-//! The suite on each deployment, with redis-rs.
+//! The suite on each deployment, and the recovery pause, with redis-rs.
 #![cfg(unix)]
 
 mod redis_rs {
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
 }
+mod recovery;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod setups;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]

@@ -24,6 +24,29 @@ impl Deployment for LeastRights {
     }
 }
 
+/// With the recovery pause, which the other deployments turn off.
+pub struct Pausing;
+
+impl Deployment for Pausing {
+    type Backend = Backend;
+    type Servers = RedisServer;
+    // The cases expect a grant immediately after a restart.
+    const GAPS: &'static [Gap] = &[Gap::Restart, Gap::SurvivesRestart];
+    const PREFIX: &'static str = "lock:";
+
+    fn start() -> RedisServer {
+        let server = LeastRights::start();
+        // A new server waits for reports, and rounds its uptime to seconds.
+        std::thread::sleep(recovery::BRIEF + SECOND);
+        server
+    }
+
+    async fn client(urls: Vec<String>) -> Backend {
+        let url = urls[0].replace("redis://", "redis://locks:pw@");
+        connected(format!("{url}?recovery_pause=30s")).await
+    }
+}
+
 pub struct KeepsData;
 
 impl Deployment for KeepsData {

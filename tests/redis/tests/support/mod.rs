@@ -2,6 +2,7 @@
 
 pub mod listing;
 pub mod log;
+pub mod recovery;
 pub mod rewriting;
 mod rights;
 pub mod runtimes;

@@ -1,0 +1,73 @@
+//! Default settings, jobs and quorums during a pause.
+
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use lock_core::{Per, Period, Quorum};
+
+use crate::support::recovery::*;
+use crate::support::*;
+
+/// The default wait is as long as the default pause.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn with_default_settings_a_rival_gets_its_lock_after_the_holder_has_lost_it() {
+    if passed_with_default_pause(concat!(
+        module_path!(),
+        "::with_default_settings_a_rival_gets_its_lock_after_the_holder_has_lost_it"
+    )) {
+        return;
+    }
+    let mut server = RedisServer::start();
+    let url = server.url();
+    let lock = async || Locks::new(Backend::connect(&url).await.unwrap()).lock("k");
+    let guard = lock().await.acquire().await.unwrap();
+    let before = Moment::now();
+    server.restart_empty();
+    let _granted = lock().await.acquire().await.unwrap();
+    assert!(!guard.is_held());
+    assert!(before.elapsed() >= 30 * SECOND, "{:?}", before.elapsed());
+}
+
+/// The note that the job is done must not wait for the pause.
+#[tokio::test]
+async fn a_job_that_ends_just_after_a_restart_runs_once() {
+    let mut server = RedisServer::start();
+    let url = format!("{}?recovery_pause=6s", server.url());
+    let month = Period::at(Per::Month, SystemTime::UNIX_EPOCH, "UTC").unwrap();
+    let job = async || {
+        let locks = Locks::new(connected(&url).await).with_options(lasting());
+        locks
+            .with_prefix("lock:")
+            .lock("job")
+            .once_in(month.clone())
+    };
+    let first = job().await;
+    let restart = async |_: &_| {
+        server.restart_empty();
+        is_paused(&pausing_at(&url), &prefixed("other")).await;
+        Ok::<_, LockError>(())
+    };
+    // The lock is lost, which may be the result.
+    let _ = soon("the first run", first.with(restart)).await;
+    let second = job().await;
+    let ran = second.with(async |_| Ok::<_, LockError>(()));
+    assert_eq!(soon("a decision", ran).await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_quorum_keeps_its_lock_in_a_rolling_restart() {
+    let mut servers = [(); 3].map(|()| RedisServer::start());
+    let member = |server: &RedisServer| Arc::new(pausing_at(server.url())) as Arc<dyn LockBackend>;
+    let quorum = Quorum::new(servers.each_ref().map(member)).unwrap();
+    let locks = renewed_often(Locks::new(quorum)).with_prefix("lock:");
+    let guard = locks.lock("k").acquire().await.unwrap();
+    let is_everywhere = async || servers.iter().all(|server| exists(server, "lock:k"));
+    eventually("all servers have the entry", is_everywhere).await;
+    for server in &mut servers {
+        server.restart_empty();
+        is_paused(&pausing_at(server.url()), &prefixed("other")).await;
+        eventually("a repair", async || exists(server, "lock:k")).await;
+    }
+    is_renewed(&guard).await;
+    guard.release().await.unwrap();
+}
