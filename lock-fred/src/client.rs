@@ -141,6 +141,7 @@ fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
         },
         may_fall_back: false,
         allow_eviction: false,
+        recovery_pause: None,
         tls: config.uses_tls(),
         tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,

@@ -30,6 +30,10 @@ pub(crate) struct FredConnection {
 }
 
 impl Connection for FredConnection {
+    fn is_closed(&self) -> bool {
+        self.ended.has_changed().is_err()
+    }
+
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
         hold_while_handing_over(self.request(command), || self.gate.read()).await
     }
@@ -63,7 +67,7 @@ impl FredConnection {
 
     /// The gate must be held when this is polled for the first time.
     async fn request(&self, command: &[&str]) -> Result<Reply, Failure> {
-        if self.ended.has_changed().is_err() {
+        if self.is_closed() {
             let text = "the connection was closed";
             return Err(Failure::new(FailureKind::NotSent, text));
         }

@@ -2,6 +2,7 @@
 //! fields.
 
 use std::fmt;
+use std::time::Duration;
 
 use lock_core::backend::{BackendError, BackendErrorKind};
 
@@ -24,6 +25,8 @@ pub struct Builder<C: Client> {
     pub survives_restart: bool,
     /// Whether to take locks on a server that may evict them.
     pub allows_eviction: bool,
+    /// The length of the recovery pause, which overrides that of the URL.
+    pub recovery_pause: Option<Duration>,
 }
 
 /// The URLs of the servers.
@@ -79,6 +82,7 @@ impl<C: Client> Builder<C> {
             native: false,
             survives_restart: false,
             allows_eviction: false,
+            recovery_pause: None,
         }
     }
 
@@ -125,6 +129,9 @@ impl<C: Client> Builder<C> {
             .with_survives_restart(self.survives_restart);
         if self.allows_eviction {
             backend = backend.allow_eviction();
+        }
+        if let Some(length) = self.recovery_pause {
+            backend = backend.with_recovery_pause(length);
         }
         if self.native {
             backend = backend.with_native_commands();

@@ -56,6 +56,9 @@ pub trait Client: Send + Sync + 'static {
 /// Once the library has noticed that a connection is closed, requests on it fail with
 /// [`FailureKind::NotSent`](crate::FailureKind::NotSent).
 pub trait Connection: Send + Sync + 'static {
+    /// Whether the library has noticed that the connection is closed. This does no I/O.
+    fn is_closed(&self) -> bool;
+
     /// Sends one command: its name and its arguments.
     fn send(&self, command: &[&str]) -> impl Future<Output = Result<Reply, Failure>> + Send;
 

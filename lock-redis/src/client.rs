@@ -131,12 +131,12 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         password: settings.password().map(str::to_owned),
         credentials: None,
         database: u32::try_from(settings.db()).unwrap_or(u32::MAX),
-        protocol: match settings.protocol() {
-            ProtocolVersion::RESP3 => Protocol::Resp3,
-            _ => Protocol::Resp2,
-        },
-        may_fall_back: false,
+        // RESP2 is only the default of redis-rs. Over it, redis-rs does not report that the
+        // connection has closed, so a holder could not tell a restarted server of its locks.
+        protocol: Protocol::Resp3,
+        may_fall_back: settings.protocol() != ProtocolVersion::RESP3,
         allow_eviction: false,
+        recovery_pause: None,
         tls,
         tls_files: None,
         connect_timeout: DEFAULT_CONNECT_TIMEOUT,

@@ -55,6 +55,11 @@ impl Multiplexed {
 }
 
 impl Connection for Multiplexed {
+    fn is_closed(&self) -> bool {
+        let has_ended = |end: &watch::Receiver<()>| end.has_changed().is_err();
+        self.has_ended.load(Ordering::Relaxed) || self.end.as_ref().is_some_and(has_ended)
+    }
+
     async fn send(&self, command: &[&str]) -> Result<Reply, Failure> {
         let (mut connection, command) = (self.open()?, to_cmd(command));
         let sent = pin!(connection.send_packed_command(&command));

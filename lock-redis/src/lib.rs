@@ -55,7 +55,7 @@ use {RedisBackend as Backend, RedisBackendBuilder as Builder};
 impl RedisBackend {
     /// Creates a backend that opens its own connections with the settings of `client`, such as TLS
     /// certificates. It connects on first use. If your application has a `ConnectionManager`, pass
-    /// the client from which you made it.
+    /// the client from which you made it. The connections use RESP3 if the server supports it.
     ///
     /// **Warning:** A client has the address of one server. If you got it from a sentinel, the
     /// backend stays with that server after a failover, and grants locks there while it accepts

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use lock_core::__plaintext_password::is_local;
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{CredentialsSource, LoginPauses, LoginTimeout, Resolver};
+use lock_core::backend::kit::{
+    CredentialsSource, LoginPauses, LoginTimeout, RecoveryPause, Resolver,
+};
 
 use crate::connect::server_url::TlsFiles;
 use crate::errors::failure::{Failure, FailureKind};
@@ -46,6 +48,8 @@ pub struct Endpoint<S> {
     pub may_fall_back: bool,
     /// Whether the URL accepts a server that may evict locks.
     pub allow_eviction: bool,
+    /// The recovery pause that the URL sets.
+    pub recovery_pause: Option<RecoveryPause>,
     /// Whether the connection is encrypted.
     pub tls: bool,
     /// The certificate files in the URL. `None` without TLS, and for the application's client.

@@ -3,8 +3,8 @@
 use std::error::Error;
 use std::sync::Arc;
 
-use lock_core::backend::BackendErrorCause;
 use lock_core::backend::kit::Quoted;
+use lock_core::backend::{BackendError, BackendErrorCause};
 
 use crate::errors::server_error::{self, code};
 use crate::reply::Reply;
@@ -38,6 +38,8 @@ pub enum FailureKind {
     Rejected,
     /// An attempt was not sent, because the server may evict locks.
     Evicts,
+    /// An attempt was not sent, because the server is in its recovery pause.
+    Paused,
     /// No reply arrived in time. The connection may still work.
     Timeout,
     /// The connection closed, possibly after the request was sent.
@@ -60,6 +62,17 @@ impl Failure {
             has_new_credentials: false,
             cause: None,
         }
+    }
+
+    /// Wraps the error of a recovery pause, which lock-core must receive unchanged.
+    pub(crate) fn paused(error: BackendError) -> Self {
+        Self::new(FailureKind::Paused, error.summary()).with_source(error)
+    }
+
+    /// The error of a [`paused`](Self::paused) failure.
+    pub(crate) fn pause(&self) -> Option<&BackendError> {
+        let source = self.source().filter(|_| self.kind == FailureKind::Paused);
+        source?.downcast_ref()
     }
 
     /// Adds the client library's error as the source. That error must not print the contents of a

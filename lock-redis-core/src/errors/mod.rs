@@ -27,6 +27,19 @@ pub(crate) const EVICTION_ADVICE: &str = "set maxmemory-policy noeviction, or ke
     server of their own. To accept the risk, add `?allow_eviction=true` to the URL. A backend \
     from `from_client` or `from_config` needs `allow_eviction()` instead";
 
+/// What to do about a server that the recovery pause does not cover.
+pub(crate) const NOT_COVERED_ADVICE: &str = "protect a leader with `with_takeover_delay` or \
+    --takeover-delay, and other locks with fencing tokens. To accept the risk, add \
+    `?recovery_pause=0` to the URL";
+
+/// Says that the recovery pause does not cover `server`.
+pub(crate) fn not_covered(server: impl fmt::Display, reason: &str) -> String {
+    format!(
+        "the recovery pause does not cover {server} ({reason}), so a lock can get a second holder \
+         after a restart or a failover"
+    )
+}
+
 /// The error for a failed connection attempt. Nothing was applied.
 pub(crate) fn cannot_connect(address: &str, failure: &Failure) -> BackendError {
     let kind = match failure.kind() {
@@ -84,6 +97,14 @@ pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError
 /// The error for a request that failed after it was passed to a connection.
 pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     use BackendErrorKind::{Permanent, Transient, Unknown};
+    if let Some(pause) = failure.pause() {
+        let kind = if failure.may_be_resent() {
+            Unknown
+        } else {
+            Transient
+        };
+        return pause.clone().with_kind(kind);
+    }
     let text = sanitize(failure.text());
     let about_credentials = failure.is_about_credentials();
     let (kind, message) = match failure.kind() {

@@ -35,8 +35,9 @@ macro_rules! public_backend {
         /// host name in order, and uses the last known addresses if a DNS lookup fails or is slow.
         ///
         /// Before the first attempt on a connection, and then at most once a minute, the backend
-        /// reads the server's role and eviction policy. That costs one round trip. It takes no lock
-        /// on a replica, even if that replica accepts writes, or on a server that
+        /// reads the server's role and eviction policy, and updates the marker of the
+        /// [recovery pause](Self::with_recovery_pause). That costs one round trip for each prefix.
+        /// It takes no lock on a replica, even if that replica accepts writes, or on a server that
         /// [may evict](Self::allow_eviction) locks.
         ///
         /// Concurrent attempts and releases are batched into one script call, which increases
@@ -47,7 +48,7 @@ macro_rules! public_backend {
         ///
         /// | Failure | Error kind | `acquire` |
         /// |---|---|---|
-        /// | no connection, a server that is full or may evict locks, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
+        /// | no connection, a server that is full, may evict locks or is in its recovery pause, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
         /// | no reply in time, or a connection that breaks | `Unknown`: possibly applied | retries, and releases a grant that may exist |
         /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is not a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
         /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
@@ -306,6 +307,20 @@ macro_rules! public_backend {
             #[must_use]
             pub fn allow_eviction(self) -> Self {
                 Self(self.0.allow_eviction())
+            }
+
+            /// Sets how long a server that may have lost locks grants no new one, like
+            /// `?recovery_pause=30s` in the URL. Default: 30 s, the default ttl.
+            ///
+            /// The pause follows each restart and each failover of a server in use. It covers the
+            /// locks whose ttl is at most this long, so use your longest ttl, and the same length
+            /// in all processes. Renewals, releases and hand-overs go on.
+            ///
+            /// Zero turns the pause off. That suits a server with `appendfsync always` and no
+            /// replicas, and locks that only save work.
+            #[must_use]
+            pub fn with_recovery_pause(self, length: ::std::time::Duration) -> Self {
+                Self(self.0.with_recovery_pause(length))
             }
 
             /// Returns whether the server may evict locks when it runs out of memory: it has a

@@ -188,8 +188,8 @@ macro_rules! public_builder {
             /// [`Unsupported`](lock_core::BackendErrorKind::Unsupported). A server that is out of
             /// memory rejects their renewals.
             ///
-            /// Native commands do not support elections, `keep_for` or shared locks, and waiters
-            /// are not served in FIFO order.
+            /// Native commands do not support elections, `keep_for`, shared locks or the recovery
+            /// pause, and waiters are not served in FIFO order.
             ///
             /// **Warning:** Do not use native commands and locks with fencing tokens on the same
             /// key. A resource that checks tokens cannot distinguish a holder without a token from
@@ -204,6 +204,14 @@ macro_rules! public_builder {
             #[doc = concat!("[`", stringify!($Backend), "::allow_eviction`] for the risk.")]
             pub const fn allow_eviction(mut self) -> Self {
                 self.0.allows_eviction = true;
+                self
+            }
+
+            /// Sets how long a server that may have lost locks grants no new one. It overrides
+            /// `recovery_pause` in the URL. See
+            #[doc = concat!("[`", stringify!($Backend), "::with_recovery_pause`].")]
+            pub const fn with_recovery_pause(mut self, length: ::std::time::Duration) -> Self {
+                self.0.recovery_pause = Some(length);
                 self
             }
 

@@ -5,26 +5,44 @@
 //!
 //! Only attempts are subject to this decision, so held locks can always be renewed and released.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use lock_core::backend::Moment;
+use lock_core::backend::kit::{Pause, RecoveryPause};
 
+use super::connection::Attempting;
 use super::facts::{Eviction, Facts};
+use super::marker::{Coverage, PrefixId, prune};
 
 /// How long facts admit attempts. A server's settings and role can change while its connections
-/// stay open.
-const MAX_AGE: Duration = Duration::from_secs(60);
+/// stay open. Each inspection also refreshes the marker.
+const MAX_AGE: Duration = RecoveryPause::REFRESH_INTERVAL;
 
 /// How long facts refuse attempts, so that a corrected setting takes effect soon.
 const MAX_REFUSAL_AGE: Duration = Duration::from_secs(1);
 
-/// The facts that the server has last reported on a connection, and the time of that reply.
-#[derive(Default)]
-pub(super) struct Admission(Option<(Facts, Moment)>);
+/// The result of one inspection.
+#[derive(Debug, Clone)]
+pub(crate) struct Report {
+    pub(crate) facts: Facts,
+    /// `None` if the inspection was not for a marker.
+    pub(crate) coverage: Option<Coverage>,
+    pub(crate) received: Moment,
+}
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What the server has last reported on a connection, and the time of each reply.
+#[derive(Default)]
+pub(super) struct Admission {
+    facts: Option<(Facts, Moment)>,
+    markers: HashMap<PrefixId, (Coverage, Moment)>,
+}
+
+#[derive(Debug, Clone)]
 pub(super) enum Decision {
     Serve,
+    /// The server may have lost a held lock.
+    Pause(Pause),
     /// The primary may have granted the same lock.
     RefuseReplica,
     /// The server may delete a held lock under this policy.
@@ -32,16 +50,42 @@ pub(super) enum Decision {
 }
 
 impl Admission {
-    pub(super) fn record(&mut self, facts: Facts, now: Moment) {
-        self.0 = Some((facts, now));
+    pub(super) fn record(&mut self, prefix: Option<PrefixId>, report: &Report) {
+        let now = report.received;
+        self.facts = Some((report.facts.clone(), now));
+        if let Some((prefix, coverage)) = prefix.zip(report.coverage) {
+            prune(&mut self.markers, |(_, at)| at.until(&now) < MAX_AGE);
+            self.markers.insert(prefix, (coverage, now));
+        }
+    }
+
+    /// Makes the next attempt of each prefix read its marker.
+    pub(super) fn forget_markers(&mut self) {
+        self.markers.clear();
+    }
+
+    /// Whether the marker of `prefix` was updated less than one refresh interval before `last_use`.
+    pub(super) fn has_recorded(&self, prefix: PrefixId, last_use: &Moment) -> bool {
+        let marker = self.markers.get(&prefix);
+        marker.is_some_and(|(_, at)| at.until(last_use) < MAX_AGE)
     }
 
     /// Returns `None` if the server must be inspected first.
-    pub(super) fn decide(&self, allows_eviction: bool, now: &Moment) -> Option<Decision> {
-        let (facts, reported) = self.0.as_ref()?;
-        let decision = Decision::new(facts, allows_eviction);
-        let max_age = match decision {
+    pub(super) fn decide(&self, attempting: Attempting<'_>, now: &Moment) -> Option<Decision> {
+        let (facts, reported) = self.facts.as_ref()?;
+        // A marker is never newer than the facts, because each inspection reads them.
+        let (coverage, reported) = match attempting.prefix() {
+            Some(prefix) => {
+                let (coverage, reported) = self.markers.get(&prefix)?;
+                (Some(*coverage), reported)
+            }
+            None => (None, reported),
+        };
+        let decision = Decision::new(facts, coverage, reported, attempting);
+        let max_age = match &decision {
             Decision::Serve => MAX_AGE,
+            // A holder may have reported meanwhile, so the end of a pause admits nothing.
+            Decision::Pause(pause) => pause.end.left(reported).min(MAX_REFUSAL_AGE),
             _ => MAX_REFUSAL_AGE,
         };
         (reported.until(now) < max_age).then_some(decision)
@@ -49,10 +93,21 @@ impl Admission {
 }
 
 impl Decision {
-    pub(super) fn new(facts: &Facts, allows_eviction: bool) -> Self {
-        match &facts.eviction {
+    pub(super) fn new(
+        facts: &Facts,
+        coverage: Option<Coverage>,
+        reported: &Moment,
+        attempting: Attempting<'_>,
+    ) -> Self {
+        match (&facts.eviction, coverage, attempting.recovery) {
             _ if facts.is_replica => Self::RefuseReplica,
-            Eviction::Policy(policy) if !allows_eviction => Self::RefuseEviction(policy.clone()),
+            (Eviction::Policy(policy), ..) if !attempting.allows_eviction => {
+                Self::RefuseEviction(policy.clone())
+            }
+            (_, Some(Coverage::Covered(history)), Some(recovery)) if attempting.observes_pause => {
+                let pause = recovery.pause.decide(&history, reported);
+                pause.map_or(Self::Serve, Self::Pause)
+            }
             _ => Self::Serve,
         }
     }
@@ -60,7 +115,39 @@ impl Decision {
 
 #[cfg(test)]
 mod tests {
+    use lock_core::backend::LockKey;
+    use lock_core::backend::kit::ServerHistory;
+    use tokio::time::advance;
+
     use super::*;
+    use crate::topology::marker::Recovery;
+
+    const CONNECTING: Attempting<'static> = Attempting {
+        key: None,
+        recovery: None,
+        marker_slot: None,
+        observes_pause: true,
+        allows_eviction: false,
+        is_native: false,
+    };
+
+    fn report(facts: Facts, coverage: Option<Coverage>) -> Report {
+        Report {
+            facts,
+            coverage,
+            received: Moment::now(),
+        }
+    }
+
+    fn decide(admission: &Admission, attempting: Attempting<'_>) -> &'static str {
+        match admission.decide(attempting, &Moment::now()) {
+            None => "inspect",
+            Some(Decision::Serve) => "serve",
+            Some(Decision::Pause(_)) => "pause",
+            Some(Decision::RefuseReplica) => "replica",
+            Some(Decision::RefuseEviction(_)) => "eviction",
+        }
+    }
 
     #[tokio::test(start_paused = true)]
     async fn a_decision_lasts_a_minute_and_a_refusal_a_second() {
@@ -72,20 +159,53 @@ mod tests {
             is_replica: true,
             ..evicts.clone()
         };
-        let refusal = Decision::RefuseEviction("allkeys-lru".to_owned());
         for (facts, allows_eviction, expected, seconds) in [
-            (Facts::default(), false, Decision::Serve, 60),
-            (evicts.clone(), true, Decision::Serve, 60),
-            (evicts, false, refusal, 1),
-            (replica, true, Decision::RefuseReplica, 1),
+            (Facts::default(), false, "serve", 60),
+            (evicts.clone(), true, "serve", 60),
+            (evicts, false, "eviction", 1),
+            (replica, true, "replica", 1),
         ] {
+            let attempting = Attempting {
+                allows_eviction,
+                ..CONNECTING
+            };
             let mut admission = Admission::default();
-            assert_eq!(admission.decide(allows_eviction, &Moment::now()), None);
-            admission.record(facts, Moment::now());
-            for expected in [Some(expected), None] {
-                tokio::time::advance(Duration::from_secs(seconds).mul_f64(0.6)).await;
-                assert_eq!(admission.decide(allows_eviction, &Moment::now()), expected);
+            assert_eq!(decide(&admission, attempting), "inspect");
+            admission.record(None, &report(facts, None));
+            for expected in [expected, "inspect"] {
+                advance(Duration::from_secs(seconds).mul_f64(0.6)).await;
+                assert_eq!(decide(&admission, attempting), expected);
             }
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_applies_to_new_holders_of_one_prefix_and_ends_with_an_inspection() {
+        let recovery = Recovery::new(RecoveryPause::new(Duration::from_secs(30)));
+        let keys = ["a:", "b:"].map(|prefix| LockKey::with_prefix(prefix, "lock").unwrap());
+        let [paused, other] = keys.each_ref().map(|key| Attempting {
+            key: Some(key),
+            recovery: Some(&recovery),
+            ..CONNECTING
+        });
+        let exempt = Attempting {
+            observes_pause: false,
+            ..paused
+        };
+        let nearly_over = Coverage::Covered(ServerHistory {
+            previous_use: Some(Duration::from_secs(40)),
+            restart: Some(Duration::from_millis(29_900)),
+            ..ServerHistory::default()
+        });
+        let mut admission = Admission::default();
+        let report = report(Facts::default(), Some(nearly_over));
+        admission.record(paused.prefix(), &report);
+        let decisions =
+            |admission: &Admission| [paused, exempt, other].map(|a| decide(admission, a));
+        assert_eq!(decisions(&admission), ["pause", "serve", "inspect"]);
+        advance(Duration::from_millis(100)).await;
+        assert_eq!(decisions(&admission), ["inspect", "serve", "inspect"]);
+        admission.forget_markers();
+        assert_eq!(decisions(&admission), ["inspect"; 3]);
     }
 }

@@ -5,6 +5,7 @@
 //! from its command. As a result, a held lock could be granted again while its slot migrates.
 
 mod discovery;
+mod markers;
 mod node;
 
 use std::collections::HashMap;
@@ -116,6 +117,7 @@ impl<C: Client> Cluster<C> {
         let mut redirection = None;
         for _ in 0..MAX_REDIRECTIONS {
             let (node, asking) = self.follow(slot, redirection.take()).await?;
+            let attempting = self.with_marker(attempting, &node, asking).await?;
             let pending = PendingNode::new(&node);
             let open = node.open(Wait::Request).await;
             let open = open.map_err(|error| not_sent(&error))?;
@@ -244,6 +246,7 @@ impl<C: Client> Cluster<C> {
         redirection: Option<Redirection>,
     ) -> Result<(Arc<Node<C>>, Vec<Result<Reply, Failure>>), Failure> {
         let (node, asking) = self.follow(slot, redirection).await?;
+        let attempting = self.with_marker(attempting, &node, asking).await?;
         let pending = PendingNode::new(&node);
         let open = node.open(Wait::Request).await;
         let open = open.map_err(|error| not_sent(&error))?;
@@ -312,6 +315,11 @@ impl<C: Client> Cluster<C> {
     fn read_redirection(&self, failure: &Failure, from: &Node<C>) -> Option<Redirection> {
         let redirection = slots::parse_redirection(failure, &from.address)?;
         self.remember(&redirection);
+        if !redirection.asking {
+            // Either node may have changed its role without closing the connection.
+            from.connection.forget_markers();
+            self.node(&redirection.to).connection.forget_markers();
+        }
         Some(redirection)
     }
 

@@ -6,6 +6,7 @@
 
 mod inspection;
 mod pending;
+mod probe;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,9 +17,10 @@ use lock_core::backend::kit::{Connect, Logins, Open, Reconnecting, boxed};
 use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 
+pub(crate) use self::inspection::Attempting;
 use self::inspection::Inspection;
-pub(crate) use self::inspection::{Attempting, facts_command};
 use self::pending::PendingReply;
+pub(crate) use self::probe::facts_command;
 use crate::connect::endpoint::{Address, Protocol};
 use crate::driver::{Client, Connection as _};
 use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};

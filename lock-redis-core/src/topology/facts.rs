@@ -1,5 +1,8 @@
 //! What a server reports about itself in `INFO`. A server may hide any of it.
 
+use std::fmt;
+use std::time::Duration;
+
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 
@@ -8,10 +11,35 @@ use crate::reply::Reply;
 pub(crate) struct Facts {
     pub(crate) is_replica: bool,
     pub(crate) eviction: Eviction,
-    /// The random ID that the server has chosen at its start.
-    pub(crate) run_id: Option<String>,
+    pub(crate) identity: Option<Identity>,
+    pub(crate) uptime: Option<Duration>,
     pub(crate) lacks_append_only_file: bool,
     pub(crate) is_out_of_memory: bool,
+    /// Whether the server has rejected the request for the facts.
+    pub(crate) is_from_rejection: bool,
+}
+
+/// The IDs of a server. It displays as the identity in the marker: see `lua/marker.lua`.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Identity {
+    /// The random ID that the server has chosen at its start.
+    pub(crate) run_id: String,
+    /// The ID of its replication history. It also changes when the first replica connects.
+    pub(crate) replid: String,
+    /// The `replid` of its former primary, or zeros.
+    pub(crate) replid2: String,
+}
+
+impl Identity {
+    pub(crate) fn is_promoted(&self) -> bool {
+        self.replid2.bytes().any(|digit| digit != b'0')
+    }
+}
+
+impl fmt::Display for Identity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}", self.run_id, self.replid2)
+    }
 }
 
 /// What the server does to locks when it runs out of memory.
@@ -34,7 +62,7 @@ impl Facts {
         match (reply, reply.after_word("info")) {
             // The first line of `INFO` is the heading of a section.
             (Reply::Text(info), _) if info.starts_with(b"#") => Some(Self::from_info(info)),
-            (_, Some([Reply::Text(info)])) => Some(Self::from_info(info)),
+            (_, Some([Reply::Text(info), ..])) => Some(Self::from_info(info)),
             _ if reply.after_word("denied").is_some() => Some(Self::denied()),
             _ => reply.after_word("hidden").map(|_| Self::default()),
         }
@@ -42,10 +70,14 @@ impl Facts {
 
     /// The facts about a server that rejects the request for them with `failure`.
     pub(crate) fn from_rejection(failure: &Failure) -> Self {
-        if failure.has_code("NOPERM") {
+        let facts = if failure.has_code("NOPERM") {
             Self::denied()
         } else {
             Self::default()
+        };
+        Self {
+            is_from_rejection: true,
+            ..facts
         }
     }
 
@@ -73,10 +105,16 @@ impl Facts {
                 (Some(_), Some(policy)) => Eviction::Policy(policy.to_owned()),
                 _ => Eviction::Hidden,
             },
-            run_id: field("run_id").filter(is_random).map(str::to_owned),
+            identity: field("run_id").filter(is_random).map(|run_id| Identity {
+                run_id: run_id.to_owned(),
+                replid: field("master_replid").unwrap_or("-").to_owned(),
+                replid2: field("master_replid2").unwrap_or_default().to_owned(),
+            }),
+            uptime: number("uptime_in_seconds").map(Duration::from_secs),
             lacks_append_only_file: number("aof_enabled") == Some(0),
             is_out_of_memory: limit
                 .is_some_and(|limit| limit > 0 && number("used_memory") >= Some(limit)),
+            is_from_rejection: false,
         }
     }
 }
@@ -108,8 +146,8 @@ mod tests {
 
     #[test]
     fn a_placeholder_is_no_run_id() {
-        let of = |id: &str| Facts::from_info(format!("run_id:{id}").as_bytes()).run_id;
-        assert_eq!(of("0f3a").as_deref(), Some("0f3a"));
+        let of = |id: &str| Facts::from_info(format!("run_id:{id}").as_bytes()).identity;
+        assert_eq!(of("0f3a").unwrap().run_id, "0f3a");
         assert_eq!((of(""), of("0000")), (None, None));
     }
 }

@@ -1,11 +1,13 @@
 //! Where the locks are stored: on a single server, on a primary behind Sentinel, or in a cluster.
 
-mod admission;
+pub(crate) mod admission;
 mod cluster;
 pub(crate) mod connection;
 pub(crate) mod facts;
 mod hosts;
+pub(crate) mod marker;
 mod opening;
+mod recovery;
 pub(crate) mod repetition;
 mod resent;
 mod sentinel;
@@ -97,6 +99,8 @@ impl<C: Client> Deployment<C> {
     ) -> Self {
         primary.certificate_names = host_names(&sentinels);
         primary.allow_eviction |= sentinels.iter().any(|sentinel| sentinel.allow_eviction);
+        let pauses = sentinels.iter().map(|sentinel| sentinel.recovery_pause);
+        primary.recovery_pause = pauses.fold(primary.recovery_pause, Option::max);
         for sentinel in &mut sentinels {
             if sentinel.may_fall_back {
                 // Every sentinel supports RESP2.

@@ -68,7 +68,7 @@ impl<C: Client> Server<C> {
     }
 
     /// How to connect to the server. Behind Sentinel the address is not the server's.
-    pub(super) fn endpoint(&self) -> &Endpoint<C::Settings> {
+    pub(crate) fn endpoint(&self) -> &Endpoint<C::Settings> {
         match self {
             Self::Endpoint(endpoint) => endpoint,
             Self::Sentinels(sentinels) => sentinels.primary(),

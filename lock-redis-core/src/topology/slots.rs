@@ -1,6 +1,7 @@
 //! Which node of a cluster has which slot.
 
 use std::collections::{HashMap, HashSet};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 use lock_core::backend::{LockKey, Moment};
@@ -19,6 +20,22 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 pub(crate) fn slot(key: &str) -> u16 {
     let hashed = LockKey::__hash_tag(key).unwrap_or(key);
     crc16::State::<crc16::XMODEM>::calculate(hashed.as_bytes()) % SLOTS
+}
+
+/// The smallest number that hashes to the slot `wanted`, for use as a hash tag.
+pub(super) fn tag_in_slot(wanted: u16) -> u32 {
+    /// The numbers below this one reach all slots.
+    const END: u32 = 110_000;
+    static TAGS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        let mut tags = vec![0; SLOTS.into()];
+        for tag in (0..END).rev() {
+            if let Some(place) = tags.get_mut(usize::from(slot(&tag.to_string()))) {
+                *place = tag;
+            }
+        }
+        tags
+    });
+    TAGS.get(usize::from(wanted)).copied().unwrap_or_default()
 }
 
 /// First and last slot of a range, and the node that has them.
@@ -44,6 +61,12 @@ impl SlotMap {
             let (first, _, owner) = self.ranges.get(index)?;
             (*first <= slot).then_some(owner)
         })
+    }
+
+    /// The lowest slot that `node` had when the ranges were read.
+    pub(super) fn lowest_slot(&self, node: &Address) -> Option<u16> {
+        let range = self.ranges.iter().find(|(_, _, owner)| owner == node);
+        range.map(|(first, ..)| *first)
     }
 
     /// All nodes that have slots.
@@ -184,6 +207,13 @@ pub(super) fn parse_redirection(failure: &Failure, from: &Address) -> Option<Red
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_slot_has_a_tag() {
+        for wanted in 0..SLOTS {
+            assert_eq!(slot(&tag_in_slot(wanted).to_string()), wanted);
+        }
+    }
     use crate::errors::failure::FailureKind;
 
     fn node(port: u16) -> Address {

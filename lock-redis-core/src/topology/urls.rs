@@ -92,6 +92,7 @@ impl<C: Client> Deployment<C> {
             template.protocol = Protocol::Resp2;
         }
         template.allow_eviction = nodes.iter().any(|node| node.allow_eviction);
+        template.recovery_pause = nodes.iter().filter_map(|node| node.recovery_pause).max();
         let differs =
             |named: &Option<String>, first: &Option<String>| named.is_some() && named != first;
         let is_different = |node: &Endpoint<_>| {

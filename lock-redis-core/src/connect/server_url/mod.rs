@@ -149,6 +149,8 @@ pub(crate) fn parse<S: Clone>(
             ));
         }
     };
+    let recovery_pause = parameters.recovery_pause.as_deref().map(str::parse);
+    let recovery_pause = recovery_pause.transpose()?;
     if parameters.password.is_some() && settings.credentials.is_some() {
         return Err(invalid_url(
             "it has a password, although a credentials callback provides one for each connection: \
@@ -176,6 +178,7 @@ pub(crate) fn parse<S: Clone>(
         protocol,
         may_fall_back,
         allow_eviction,
+        recovery_pause,
         tls,
         tls_files: tls.then(|| Arc::new(parameters.tls_files.into_files())),
         connect_timeout: settings.connect_timeout,
@@ -281,6 +284,7 @@ struct Parameters {
     database: Option<String>,
     protocol: Option<String>,
     allow_eviction: Option<String>,
+    recovery_pause: Option<String>,
     /// The name under which the sentinels monitor the primary.
     primary: Option<String>,
     sentinel_username: Option<String>,
@@ -340,6 +344,7 @@ impl Parameters {
                 "pass" | "password" => (&mut self.password, "password"),
                 "protocol" => (&mut self.protocol, "protocol"),
                 "alloweviction" => (&mut self.allow_eviction, "parameter `allow_eviction`"),
+                "recoverypause" => (&mut self.recovery_pause, "parameter `recovery_pause`"),
                 "node" | "addr" if value.contains('=') => return Err(invalid_url(SETTING_AS_HOST)),
                 "node" | "addr" => {
                     self.hosts.extend(value.split(',').map(str::to_owned));

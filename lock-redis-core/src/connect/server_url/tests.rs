@@ -81,6 +81,14 @@ fn eviction_is_allowed_only_by_name() {
 }
 
 #[test]
+fn the_recovery_pause_is_set_only_by_its_parameter() {
+    let seconds = |url| Some(server(url).recovery_pause?.length().as_secs());
+    assert_eq!(seconds("redis://h?recovery_pause=2m"), Some(120));
+    assert_eq!(seconds("redis://h?recovery_pause=0"), Some(0));
+    assert_eq!(seconds("redis://h"), None);
+}
+
+#[test]
 fn a_cluster_has_several_hosts_in_one_url() {
     for url in [
         "redis-cluster://u:p@a:1,b,[::1]:3",
@@ -202,6 +210,7 @@ fn an_error_names_the_wrong_part_of_the_url_and_does_not_repeat_it() {
         ("redis://:secret@h?pass=secret2", "values for the password"),
         ("redis://:secret@h?protocol=4", "protocol"),
         ("redis://h?allow_eviction=secret", "`true` or `false`"),
+        ("redis://h?recovery_pause=secret", "must be a duration"),
         ("rediss://:secret@h/#insecure", "cacert=FILE"),
         ("rediss-sentinel://h?masterName=m#insecure", "cacert=FILE"),
         ("rediss://:secret@h/#other", "`#`"),
@@ -268,6 +277,7 @@ fn the_harmless_parameters_of_other_libraries_are_accepted() {
         "timeout=5s&clientName=app=shop&libraryName=a&libraryVersion=1&verifyPeer=NONE",
         // go-redis
         "dial_timeout=3&read_timeout=6s&max_retries=2&pool_size=9&conn_max_idle_time=1m",
+        "read_buffer_size=32768&write_buffer_size=32768",
         "skip_verify=true&route_by_latency=true&read_only=true&max_redirects=3",
         // redis-sentinel-url
         "sentinel_socket_timeout=0.1&client_type=master",

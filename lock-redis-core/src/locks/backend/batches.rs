@@ -12,7 +12,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{self, PendingRequest};
+use lock_core::backend::kit::{self, PendingRequest, RecoveryPause};
 use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
 
 use super::Backend;
@@ -23,6 +23,7 @@ use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
 use crate::topology::connection::Attempting;
+use crate::topology::marker::PrefixId;
 
 /// Whether a test forces batches on or off. With `always`, single requests are batches too, and
 /// with `never` there are none.
@@ -61,6 +62,10 @@ enum Kind {
     Attempt {
         ttl: Duration,
         counter_lifetime: Duration,
+        /// The first key of a batch stands for all when the server is inspected.
+        prefix: Option<PrefixId>,
+        pause: RecoveryPause,
+        observes_pause: bool,
         allows_eviction: bool,
     },
     Release {
@@ -107,10 +112,14 @@ impl<C: Client> Backend<C> {
         let (Some(counter_lifetime), true) = (self.counter_lifetime, is_fast_path) else {
             return Ok(None);
         };
+        let attempting = self.attempting(request);
         let kind = Kind::Attempt {
             ttl: request.ttl,
             counter_lifetime,
-            allows_eviction: self.attempting(request).allows_eviction,
+            prefix: attempting.prefix(),
+            pause: self.recovery.pause,
+            observes_pause: attempting.observes_pause,
+            allows_eviction: attempting.allows_eviction,
         };
         self.join(pending, kind, request.key, request.owner)
     }
@@ -171,6 +180,7 @@ impl<C: Client> Backend<C> {
         let replied = match group.kind {
             Kind::Attempt {
                 ttl,
+                observes_pause,
                 allows_eviction,
                 ..
             } => {
@@ -179,12 +189,12 @@ impl<C: Client> Backend<C> {
                 let counter_ttl = self.counter_ttl(ttl);
                 let ttl = milliseconds(ttl);
                 let args: Vec<_> = [&*ttl, &*counter_ttl].into_iter().chain(owners).collect();
-                let attempting = Attempting {
-                    key: keys.first().copied(),
+                let attempting = requests.first().map(|(key, _)| Attempting {
+                    observes_pause,
                     allows_eviction,
-                    is_native: false,
-                };
-                self.try_run_as(&scripts::ACQUIRE_MANY, &keys, &args, Some(attempting))
+                    ..self.attempting_at(key)
+                });
+                self.try_run_as(&scripts::ACQUIRE_MANY, &keys, &args, attempting)
                     .await
             }
             Kind::Release { publish } => {

@@ -12,11 +12,15 @@ use lock_core::backend::{
 
 use super::Backend;
 use crate::driver::Client;
-use crate::errors::EVICTION_ADVICE;
+use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
+use crate::topology::admission::Report;
 use crate::topology::facts::{Eviction, Facts};
+use crate::topology::marker::Coverage;
 
 /// The ttl of the locks that are acquired to test the permissions.
 const TTL: Duration = Duration::from_secs(10);
+
+const CHECK_AGAIN: &str = "run the check again when the server can grant locks";
 
 impl<C: Client> Backend<C> {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
@@ -36,10 +40,12 @@ impl<C: Client> Backend<C> {
         let unchecked = Self {
             acl_checked: Arc::default(),
             is_unordered: Arc::default(),
-            // Eviction has a finding of its own.
-            allows_eviction: true,
             ..self.clone()
         };
+        // Eviction and the pause have findings of their own.
+        let unchecked = unchecked
+            .allow_eviction()
+            .with_recovery_pause(Duration::ZERO);
         findings.push(boxed(unchecked.diagnose_rights(key)).await);
         let servers = self.servers().await.unwrap_or_else(|_| vec![self.clone()]);
         let facts = join_all(servers.iter().map(|server| boxed(self.facts_of(server)))).await;
@@ -47,11 +53,8 @@ impl<C: Client> Backend<C> {
         let evictions = reports
             .clone()
             .map(|(server, facts)| self.diagnose_eviction(server, facts));
-        findings.extend(evictions.max_by_key(|finding| match finding.verdict {
-            Verdict::Passed => 0,
-            Verdict::Unknown => 1,
-            _ => 2,
-        }));
+        findings.extend(worst(evictions));
+        findings.extend(boxed(self.diagnose_recovery(key)).await);
         for (server, facts) in reports {
             findings.extend(facts.iter().flat_map(|facts| server.diagnose_server(facts)));
         }
@@ -88,15 +91,56 @@ impl<C: Client> Backend<C> {
         }
     }
 
+    async fn diagnose_recovery(&self, key: &LockKey) -> Option<Finding> {
+        if self.recovery.pause.is_off() {
+            let text = "the recovery pause is turned off";
+            return Some(Finding::passed("recovery", text));
+        }
+        let reports = self.deployment.inspect_markers(self.attempting_at(key));
+        let reports = reports.await.into_iter();
+        worst(reports.map(|report| match report {
+            Ok((server, report)) => self.diagnose_marker(&server, &report),
+            Err(error) => Finding::new("recovery", Verdict::Unknown, error, CHECK_AGAIN),
+        }))
+    }
+
+    fn diagnose_marker(&self, server: &str, report: &Report) -> Finding {
+        let finding = |verdict, text: &str, advice| Finding::new("recovery", verdict, text, advice);
+        let setting = self.recovery.pause;
+        match report.coverage {
+            Some(Coverage::Covered(history)) => match setting.decide(&history, &report.received) {
+                Some(pause) if pause.is_recovery => {
+                    let advice = "wait: held locks go on, and new ones are granted afterwards";
+                    finding(Verdict::Warning, pause.error(server).summary(), advice)
+                }
+                _ => {
+                    let length = setting.length();
+                    let text = format!(
+                        "new locks wait for {length:?} after a restart or a failover, and do not \
+                         wait now"
+                    );
+                    Finding::passed("recovery", text)
+                }
+            },
+            Some(Coverage::NotCovered(reason)) => {
+                let text = not_covered(server, reason);
+                finding(Verdict::Unknown, &text, NOT_COVERED_ADVICE)
+            }
+            Some(Coverage::Moving) | None => {
+                let text = format!("the marker of {server} is in a slot that is migrating");
+                finding(Verdict::Unknown, &text, CHECK_AGAIN)
+            }
+        }
+    }
+
     fn diagnose_server(&self, facts: &Facts) -> Vec<Finding> {
         let mut findings = Vec::new();
         if facts.lacks_append_only_file {
             let text = format!(
-                "{self} has no append-only file, so after a restart a lock can get a second \
-                 holder, and a job that is done can run again"
+                "{self} has no append-only file, so a restart ends held locks, and a job that is \
+                 done can run again"
             );
-            let advice = "set appendonly yes and appendfsync always; to protect only a leader, use \
-                          `with_takeover_delay` or --takeover-delay";
+            let advice = "set appendonly yes and appendfsync always";
             findings.push(Finding::new("durability", Verdict::Warning, text, advice));
         }
         if facts.is_out_of_memory {
@@ -114,7 +158,7 @@ impl<C: Client> Backend<C> {
             Err(error) if error.kind() == BackendErrorKind::Permanent => {
                 let advice = "check the password and the prefix. The user needs access to the keys \
                      and channels that start with the prefix, and the commands +evalsha +eval +set \
-                     +get +getrange +type +del +pexpire +pttl +time +publish +subscribe \
+                     +get +getrange +type +del +pexpire +pttl +time +info +publish +subscribe \
                      +unsubscribe +ping";
                 return rights(Verdict::Failed, &error.to_string(), advice);
             }
@@ -154,6 +198,14 @@ impl<C: Client> Backend<C> {
             Attempt::Busy(_) => Ok(()),
         }
     }
+}
+
+fn worst(findings: impl Iterator<Item = Finding>) -> Option<Finding> {
+    findings.max_by_key(|finding| match finding.verdict {
+        Verdict::Passed => 0,
+        Verdict::Unknown => 1,
+        _ => 2,
+    })
 }
 
 fn unknown_rights(error: &BackendError) -> Finding {

@@ -22,7 +22,8 @@ impl<C: Client> Backend<C> {
             Err(failure) if failure.is_missing_command() => Reply::Nil,
             Err(failure) => return Err(self.request_failed(&failure)),
         };
-        let run_id = Facts::from_reply(&reply).and_then(|facts| facts.run_id);
+        let identity = Facts::from_reply(&reply).and_then(|facts| facts.identity);
+        let run_id = identity.map(|identity| identity.run_id);
         let server_id = run_id.or_else(|| self.peer());
         Ok(Role::new(reports_demotion(&reply), server_id))
     }

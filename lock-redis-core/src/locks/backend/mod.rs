@@ -7,6 +7,7 @@ mod facts;
 mod operations;
 mod queue;
 mod renewals;
+mod reporters;
 mod requests;
 
 use std::fmt;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
-use lock_core::backend::kit::boxed;
+use lock_core::backend::kit::{PerRuntime, RecoveryPause, boxed};
 use lock_core::backend::{BackendError, Capabilities, LockKey, Moment, Wakeups};
 
 use crate::driver::Client;
@@ -25,8 +26,10 @@ use crate::locks::replicas::Replicas;
 use crate::locks::scripts;
 use crate::topology::Deployment;
 use crate::topology::connection::Attempting;
+use crate::topology::marker::Recovery;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
+use reporters::Reporters;
 
 /// How long a fencing counter outlives its lock by default.
 const COUNTER_LIFETIME: Duration = Duration::from_secs(15 * 60);
@@ -44,6 +47,8 @@ pub struct Backend<C: Client> {
     survives_restart: bool,
     /// Whether a server that may evict locks gets attempts.
     allows_eviction: bool,
+    recovery: Recovery,
+    reporters: Arc<PerRuntime<Reporters>>,
     /// Set if native commands are used instead of scripts.
     native: Option<Arc<Native<C>>>,
     /// Set if replicas must acknowledge a grant before it counts.
@@ -67,6 +72,8 @@ impl<C: Client> Clone for Backend<C> {
         Self {
             deployment: Arc::clone(&self.deployment),
             wakeups: self.wakeups.clone(),
+            recovery: self.recovery.clone(),
+            reporters: Arc::clone(&self.reporters),
             native: self.native.clone(),
             replicas: self.replicas.clone(),
             acl_checked: Arc::clone(&self.acl_checked),
@@ -109,6 +116,8 @@ impl<C: Client> Backend<C> {
     fn new(deployment: Arc<Deployment<C>>) -> Self {
         Self {
             allows_eviction: deployment.settings().allow_eviction,
+            recovery: Recovery::new(deployment.settings().recovery_pause.unwrap_or_default()),
+            reporters: Arc::default(),
             deployment,
             wakeups: None,
             publishes_wakeups: true,
@@ -158,6 +167,13 @@ impl<C: Client> Backend<C> {
         self
     }
 
+    /// Sets how long a server that may have lost locks grants no new one.
+    #[must_use]
+    pub const fn with_recovery_pause(mut self, length: Duration) -> Self {
+        self.recovery.pause = RecoveryPause::new(length);
+        self
+    }
+
     /// Sets how long a fencing counter outlives its lock.
     #[must_use]
     pub const fn with_counter_lifetime(mut self, lifetime: Duration) -> Self {
@@ -180,6 +196,9 @@ impl<C: Client> Backend<C> {
         self.deployment.connect().await?;
         let attempting = Attempting {
             key: None,
+            recovery: None,
+            marker_slot: None,
+            observes_pause: false,
             allows_eviction: self.allows_eviction,
             is_native: self.is_native(),
         };

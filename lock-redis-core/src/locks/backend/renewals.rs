@@ -46,6 +46,9 @@ impl<C: Client> Backend<C> {
             .map(|it| boxed(self.renew_batch(it, &answers)));
         let has_answer = || answers.iter().any(|answer| answer.get().is_some());
         await_renewals(renewals, join_all(requests), has_answer).await;
+        let answered = renewals.iter().zip(&answers);
+        let held = answered.filter(|(_, answer)| matches!(answer.get(), Some(Ok(Ownership::Held))));
+        self.note_use(held.map(|(renewal, _)| renewal.key));
         let silence =
             || Err(self.request_failed(&Failure::new(FailureKind::Timeout, "no response")));
         let answers = answers.into_iter().map(Answer::into_inner);

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use lock_core::backend::kit::boxed;
-use lock_core::backend::{AcquireRequest, BackendError};
+use lock_core::backend::{AcquireRequest, BackendError, LockKey};
 
 use super::Backend;
 use crate::driver::Client;
@@ -66,6 +66,9 @@ impl<C: Client> Backend<C> {
             let sent = self.deployment.send_script(key, &command, attempting).await;
             reply = after_refusal(is_resent, sent)?;
         }
+        if let (Ok(_), Some(attempting)) = (&reply, attempting) {
+            self.note_use(attempting.key);
+        }
         Ok(reply.map_err(|failure| failure.about(keys)))
     }
 
@@ -74,12 +77,24 @@ impl<C: Client> Backend<C> {
     /// A server that may evict still serves the holders of locks. So it accepts a hand-over, and a
     /// helper key such as the record of a job's success: without that record, the job would run
     /// again.
-    pub(super) fn attempting<'a>(&self, request: &AcquireRequest<'a>) -> Attempting<'a> {
+    pub(super) fn attempting<'a>(&'a self, request: &AcquireRequest<'a>) -> Attempting<'a> {
+        let observes_pause = request.observes_pause();
+        let serves_holder = !observes_pause && !request.is_repair;
         Attempting {
-            key: Some(request.key.as_str()),
-            allows_eviction: self.allows_eviction
-                || request.from.is_some()
-                || request.key.__is_helper(),
+            observes_pause,
+            allows_eviction: self.allows_eviction || serves_holder,
+            ..self.attempting_at(request.key)
+        }
+    }
+
+    /// What an attempt for a new holder of `key` needs of its server.
+    pub(super) fn attempting_at<'a>(&'a self, key: &'a LockKey) -> Attempting<'a> {
+        Attempting {
+            key: Some(key),
+            recovery: Some(&self.recovery).filter(|recovery| !recovery.pause.is_off()),
+            marker_slot: None,
+            observes_pause: true,
+            allows_eviction: self.allows_eviction,
             is_native: self.is_native(),
         }
     }
@@ -114,6 +129,7 @@ impl<C: Client> Backend<C> {
             Some(self.attempting(request)),
         );
         let reply = replies.await?.into_iter().next();
+        self.note_use([request.key]);
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
 

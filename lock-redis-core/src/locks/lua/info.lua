@@ -15,8 +15,11 @@ local function read_info()
     return {is_denied and 'denied' or 'hidden'}
   end
 
-  -- The fields that `Facts::from_info` parses.
-  local fields = {'role', 'run_id', 'maxmemory', 'maxmemory_policy', 'used_memory', 'aof_enabled'}
+  -- The fields that `Facts::from_info` and marker.lua parse.
+  local fields = {
+    'role', 'run_id', 'master_replid', 'master_replid2', 'uptime_in_seconds', 'server_time_usec',
+    'maxmemory', 'maxmemory_policy', 'used_memory', 'aof_enabled',
+  }
   local lines = ''
   for _, field in ipairs(fields) do
     lines = lines .. (info:match('\n' .. field .. ':[%w-]+') or '')

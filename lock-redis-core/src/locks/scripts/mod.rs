@@ -103,6 +103,9 @@ scripts! {
 
     /// KEYS: optionally a lock, which only leads the script to that lock's server. No arguments.
     FACTS: "info", "facts";
+
+    /// KEYS and ARGV: see `lua/marker.lua`.
+    MARKER: "info", "marker";
 }
 
 /// How many locks one call acquires or releases. A larger batch would barely reduce the server's

@@ -133,6 +133,7 @@ impl<C: Client> Cluster<C> {
             let has_slots = ranges.iter().any(|(_, _, owner)| owner == address);
             if has_failed_over && !has_slots && former_owners.contains(address) {
                 node.demotions.fetch_add(1, Ordering::Relaxed);
+                node.connection.forget_markers();
             }
             has_slots || self.info.seeds.contains(address)
         });
@@ -144,7 +145,7 @@ impl<C: Client> Cluster<C> {
     }
 
     /// Uses the slot map of the first of these nodes that responds, and then sets `is_answered`.
-    async fn read_slots(
+    pub(super) async fn read_slots(
         &self,
         nodes: &[Address],
         wait: Wait,

@@ -82,8 +82,10 @@ impl<'a, C: Client> PendingNode<'a, C> {
             let text = "the cluster node lost its hash slots before the reply arrived";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
-        let has_responded =
-            |failure: &Failure| failure.is_server_error() || failure.kind() == FailureKind::Evicts;
+        let has_responded = |failure: &Failure| {
+            failure.is_server_error()
+                || matches!(failure.kind(), FailureKind::Evicts | FailureKind::Paused)
+        };
         if !is_down && result.as_ref().err().is_none_or(has_responded) {
             self.node.suspect.store(false, Ordering::Relaxed);
             std::mem::forget(self);

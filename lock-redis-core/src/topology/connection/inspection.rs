@@ -3,53 +3,56 @@
 //! This happens below all retries and redirections, so no path leads an attempt to a server that
 //! was not inspected. [`Admission`] decides.
 
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared, WeakShared};
-use lock_core::backend::Moment;
-use lock_core::backend::kit::{boxed, lock};
+use lock_core::backend::kit::{boxed, lock, warn};
+use lock_core::backend::{LockKey, Moment};
 
 use super::pending::PendingReply;
+use super::probe::Probe;
 use super::{ManagedConnection, OpenConnection};
 use crate::driver::{Client, Connection as _};
-use crate::errors::EVICTION_ADVICE;
 use crate::errors::failure::{Failure, FailureKind};
-use crate::locks::scripts;
+use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::reply::Reply;
-use crate::topology::admission::{Admission, Decision};
-use crate::topology::facts::Facts;
+use crate::topology::admission::{Admission, Decision, Report};
+use crate::topology::marker::{Coverage, PrefixId, Recovery, prune};
 
 /// Marks a request as an attempt, which the server must be fit to grant.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempting<'a> {
-    /// The key of the attempt's first lock. `None` while the backend connects.
-    pub(crate) key: Option<&'a str>,
+    /// The attempt's first lock. All its locks have one prefix. `None` while the backend connects.
+    pub(crate) key: Option<&'a LockKey>,
+    /// `None` if the attempt needs no marker.
+    pub(crate) recovery: Option<&'a Recovery>,
+    /// The slot of the marker, which a cluster sets for each node that it sends the attempt to.
+    pub(crate) marker_slot: Option<u16>,
+    /// Whether a recovery pause delays the attempt.
+    pub(crate) observes_pause: bool,
     pub(crate) allows_eviction: bool,
     /// Whether the backend sends no scripts.
     pub(crate) is_native: bool,
+}
+
+impl Attempting<'_> {
+    /// The prefix whose marker the attempt needs.
+    pub(crate) fn prefix(&self) -> Option<PrefixId> {
+        self.recovery.and(self.key).map(PrefixId::of)
+    }
 }
 
 /// What is known about the server behind one connection.
 #[derive(Default)]
 pub(super) struct Inspection {
     admission: Mutex<Admission>,
-    /// The request in flight, which concurrent attempts share. Any of them can poll it, and it is
-    /// dropped with the last of them.
-    request: Mutex<Option<WeakShared<Request>>>,
+    /// The requests in flight, which concurrent attempts with the same prefix share. Any of them
+    /// can poll a request, and it is dropped with the last of them.
+    requests: Mutex<HashMap<Option<PrefixId>, WeakShared<Request>>>,
 }
 
-type Request = BoxFuture<'static, Result<Facts, Failure>>;
-
-/// The command that returns the [`Facts`]. A script is sent with its source, because the fallback
-/// from its digest would cost a round trip. It names `key` because some services and proxies reject
-/// scripts without a key.
-pub(crate) fn facts_command(key: Option<&str>, is_native: bool) -> Vec<&str> {
-    match key {
-        _ if is_native => vec!["INFO"],
-        Some(key) => vec!["EVAL", &scripts::FACTS.source, "1", key],
-        None => vec!["EVAL", &scripts::FACTS.source, "0"],
-    }
-}
+type Request = BoxFuture<'static, Result<Report, Failure>>;
 
 impl<C: Client> ManagedConnection<C> {
     /// Fails if the attempt must not be sent over `open`. `is_asking` means that a cluster node
@@ -60,18 +63,15 @@ impl<C: Client> ManagedConnection<C> {
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<(), Failure> {
-        let allows_eviction = attempting.allows_eviction;
-        let known = lock(&open.inspection.admission).decide(allows_eviction, &Moment::now());
+        let known = lock(&open.inspection.admission).decide(attempting, &Moment::now());
         let decision = match known {
             Some(decision) => decision,
-            None => {
-                // Boxed, because it is rare.
-                let facts = boxed(self.inspect(open, attempting, is_asking)).await?;
-                Decision::new(&facts, allows_eviction)
-            }
+            // Boxed, because it is rare.
+            None => boxed(self.decide_anew(open, attempting, is_asking)).await?,
         };
         match decision {
             Decision::Serve => Ok(()),
+            Decision::Pause(pause) => Err(Failure::paused(pause.error(self.server()))),
             Decision::RefuseReplica => {
                 // The address may lead to a new primary by now.
                 self.0.discard(open);
@@ -85,41 +85,85 @@ impl<C: Client> ManagedConnection<C> {
         }
     }
 
-    /// Asks the server for its facts, or shares the request of a concurrent attempt.
-    async fn inspect(
+    /// Whether the connection is open, and the marker of `prefix` knows of a use shortly before
+    /// `last_use`. This does no I/O. It discards a connection that has closed.
+    pub(in crate::topology) fn has_recorded(&self, prefix: PrefixId, last_use: &Moment) -> bool {
+        let Some(open) = self.current() else {
+            return false;
+        };
+        if open.connection.is_closed() {
+            self.0.discard(&open);
+            return false;
+        }
+        lock(&open.inspection.admission).has_recorded(prefix, last_use)
+    }
+
+    /// Makes the next attempts read their markers. A promotion can keep its connections.
+    pub(in crate::topology) fn forget_markers(&self) {
+        if let Some(open) = self.current() {
+            lock(&open.inspection.admission).forget_markers();
+        }
+    }
+
+    async fn decide_anew(
         &self,
         open: &Arc<OpenConnection<C>>,
         attempting: Attempting<'_>,
         is_asking: bool,
-    ) -> Result<Facts, Failure> {
-        let new_request = || request(Arc::clone(open), attempting, is_asking);
+    ) -> Result<Decision, Failure> {
+        let Report {
+            facts,
+            coverage,
+            received,
+        } = self.inspect(open, attempting, is_asking).await?;
+        let decision = Decision::new(&facts, coverage, &received, attempting);
+        if let (Decision::Serve, Some(Coverage::NotCovered(reason))) = (&decision, coverage) {
+            let text = not_covered(self.server(), reason);
+            warn(&format!("{text}: {NOT_COVERED_ADVICE}"));
+        }
+        Ok(decision)
+    }
+
+    /// Asks the server for its facts, or shares the request of a concurrent attempt.
+    pub(in crate::topology) async fn inspect(
+        &self,
+        open: &Arc<OpenConnection<C>>,
+        attempting: Attempting<'_>,
+        is_asking: bool,
+    ) -> Result<Report, Failure> {
+        let prefix = attempting.prefix();
+        let new_request = || {
+            let probe = Probe::new(self.server(), attempting, is_asking);
+            request(Arc::clone(open), probe, prefix)
+        };
         let (request, is_own) = {
-            let mut in_flight = lock(&open.inspection.request);
-            let running = in_flight.as_ref().and_then(WeakShared::upgrade);
+            let mut in_flight = lock(&open.inspection.requests);
+            let running = in_flight.get(&prefix).and_then(WeakShared::upgrade);
             match running.filter(|running| running.peek().is_none()) {
                 Some(running) => (running, false),
                 None => {
                     let request = new_request();
-                    *in_flight = request.downgrade();
+                    prune(&mut in_flight, |request| request.upgrade().is_some());
+                    in_flight.extend(request.downgrade().map(|request| (prefix, request)));
                     (request, true)
                 }
             }
         };
-        match self.wait_for_facts(open, request).await {
+        match self.wait_for_report(open, request).await {
             // The error may concern the other attempt's key. If this attempt followed that key's
             // `ASK`, a node could grant a lock that is still held on another node.
             Err(failure) if failure.is_server_error() && !is_own => {
-                self.wait_for_facts(open, new_request()).await
+                self.wait_for_report(open, new_request()).await
             }
             result => result,
         }
     }
 
-    async fn wait_for_facts(
+    async fn wait_for_report(
         &self,
         open: &Arc<OpenConnection<C>>,
         request: Shared<Request>,
-    ) -> Result<Facts, Failure> {
+    ) -> Result<Report, Failure> {
         let pending = PendingReply::new(self, open, None);
         let result = pending.wait(request).await;
         pending.finish(&result.as_ref().map(|_| Reply::Nil).map_err(Failure::clone));
@@ -131,28 +175,18 @@ impl<C: Client> ManagedConnection<C> {
     }
 }
 
-/// Returns a request for the facts, which records them for later attempts.
+/// Returns a request that runs `probe`, and records its report for later attempts.
 fn request<C: Client>(
     open: Arc<OpenConnection<C>>,
-    attempting: Attempting<'_>,
-    is_asking: bool,
+    probe: Probe<C>,
+    prefix: Option<PrefixId>,
 ) -> Shared<Request> {
-    let command = facts_command(attempting.key, attempting.is_native);
-    let command: Vec<_> = command.into_iter().map(str::to_owned).collect();
-    let has_key = attempting.key.is_some();
     let request = async move {
-        let mut commands = Vec::from_iter(is_asking.then(|| vec!["ASKING"]));
-        commands.push(command.iter().map(String::as_str).collect());
-        let reply = open.connection.send_all(&commands).await?.pop();
-        let facts = match reply.unwrap_or(Ok(Reply::Nil)) {
-            Ok(reply) => Facts::from_reply(&reply).unwrap_or_default(),
-            Err(failure) if !failure.rejects_only_this_command() => return Err(failure),
-            // The server may accept the same script with a key.
-            Err(failure) if !has_key => return Ok(Facts::from_rejection(&failure)),
-            Err(failure) => Facts::from_rejection(&failure),
-        };
-        lock(&open.inspection.admission).record(facts.clone(), Moment::now());
-        Ok(facts)
+        let report = probe.run(&open.connection).await?;
+        if probe.is_conclusive(&report) {
+            lock(&open.inspection.admission).record(prefix, &report);
+        }
+        Ok(report)
     };
     request.boxed().shared()
 }

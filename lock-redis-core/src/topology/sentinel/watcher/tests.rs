@@ -63,6 +63,10 @@ impl Client for Sentinel {
 }
 
 impl Connection for Sentinel {
+    fn is_closed(&self) -> bool {
+        false
+    }
+
     async fn send(&self, _: &[&str]) -> Result<Reply, Failure> {
         let address = ["h".to_owned(), self.round_trip().await?.to_string()];
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))

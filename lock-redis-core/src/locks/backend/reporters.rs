@@ -1,0 +1,103 @@
+//! Tells a server that has restarted or was promoted that this backend may still hold locks.
+//!
+//! Such a server may have lost the marker too, and waits only briefly for a report. So one task for
+//! each marker in use checks that the connection is open, until the last use is one pause old. The
+//! task also keeps the marker fresh for a holder that only renews. Otherwise it sends nothing.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::sync::{Arc, Mutex, Weak};
+
+use lock_core::backend::kit::{AbortOnDrop, RecoveryPause, boxed, lock};
+use lock_core::backend::{LockKey, Moment};
+
+use super::Backend;
+use crate::driver::Client;
+use crate::topology::Deployment;
+use crate::topology::connection::Attempting;
+use crate::topology::marker::{PrefixId, Recovery};
+
+/// The tasks of one runtime. They end when this is dropped.
+pub(super) type Reporters = Mutex<HashMap<MarkerId, Reporter>>;
+
+type MarkerId = (PrefixId, Option<u16>);
+
+pub(super) struct Reporter {
+    /// The lock that was used last, which leads to the marker's server.
+    key: LockKey,
+    last_use: Moment,
+    _task: AbortOnDrop,
+}
+
+impl<C: Client> Backend<C> {
+    /// Records that the server has responded to an attempt or a renewal for each of `keys`.
+    pub(super) fn note_use<'a>(&self, keys: impl IntoIterator<Item = &'a LockKey>) {
+        if self.recovery.pause.is_off() || self.is_native() {
+            return;
+        }
+        let Ok(reporters) = self.reporters.get(Reporters::default) else {
+            return;
+        };
+        let now = Moment::now();
+        for key in keys {
+            let id = self.deployment.marker_of(key);
+            match lock(&reporters).entry(id) {
+                Entry::Occupied(mut entry) => {
+                    let reporter = entry.get_mut();
+                    reporter.key.clone_from(key);
+                    reporter.last_use = now;
+                }
+                Entry::Vacant(entry) => {
+                    let deployment = Arc::downgrade(&self.deployment);
+                    let recovery = self.recovery.clone();
+                    let task = report(deployment, recovery, Arc::downgrade(&reporters), id);
+                    entry.insert(Reporter {
+                        key: key.clone(),
+                        last_use: now,
+                        _task: AbortOnDrop(tokio::spawn(boxed(task))),
+                    });
+                }
+            }
+        }
+    }
+}
+
+async fn report<C: Client>(
+    deployment: Weak<Deployment<C>>,
+    recovery: Recovery,
+    reporters: Weak<Reporters>,
+    id: MarkerId,
+) {
+    loop {
+        tokio::time::sleep(RecoveryPause::REPORT_INTERVAL).await;
+        let last = last_use(&reporters, id, recovery.pause);
+        let (Some((key, last_use)), Some(deployment)) = (last, deployment.upgrade()) else {
+            return;
+        };
+        let attempting = Attempting {
+            key: Some(&key),
+            recovery: Some(&recovery),
+            marker_slot: None,
+            observes_pause: false,
+            allows_eviction: true,
+            is_native: false,
+        };
+        deployment.record_use(attempting, &last_use).await;
+    }
+}
+
+/// Returns the last use of a marker, or removes its reporter if that use is one `pause` old.
+fn last_use(
+    reporters: &Weak<Reporters>,
+    id: MarkerId,
+    pause: RecoveryPause,
+) -> Option<(LockKey, Moment)> {
+    let reporters = reporters.upgrade()?;
+    let mut reporters = lock(&reporters);
+    let reporter = reporters.get(&id)?;
+    if reporter.last_use.elapsed() >= pause.length() {
+        reporters.remove(&id);
+        return None;
+    }
+    Some((reporter.key.clone(), reporter.last_use))
+}

@@ -1,0 +1,131 @@
+//! The requests of one inspection. There is only one, unless the server rejects it or has just
+//! replaced another server.
+
+use lock_core::backend::kit::boxed;
+use lock_core::backend::{LockKey, Moment};
+
+use super::Attempting;
+use crate::driver::{Client, Connection};
+use crate::errors::failure::Failure;
+use crate::locks::scripts;
+use crate::reply::Reply;
+use crate::topology::admission::Report;
+use crate::topology::facts::Facts;
+use crate::topology::marker::{Coverage, Marker};
+use crate::topology::server::Server;
+
+/// An inspection that owns its values, because it can outlive the attempt that has begun it.
+pub(super) struct Probe<C: Client> {
+    server: Server<C>,
+    key: Option<LockKey>,
+    marker: Option<Marker>,
+    is_native: bool,
+    is_asking: bool,
+}
+
+/// The command that returns the [`Facts`]. A script is sent with its source, because the fallback
+/// from its digest would cost a round trip. It names `key` because some services and proxies reject
+/// scripts without a key.
+pub(crate) fn facts_command(key: Option<&str>, is_native: bool) -> Vec<&str> {
+    match key {
+        _ if is_native => vec!["INFO"],
+        Some(key) => vec!["EVAL", &scripts::FACTS.source, "1", key],
+        None => vec!["EVAL", &scripts::FACTS.source, "0"],
+    }
+}
+
+impl<C: Client> Probe<C> {
+    pub(super) fn new(server: &Server<C>, attempting: Attempting<'_>, is_asking: bool) -> Self {
+        let marker = attempting.key.zip(attempting.recovery);
+        let slot = attempting.marker_slot;
+        Self {
+            server: server.clone(),
+            key: attempting.key.cloned(),
+            marker: marker.map(|(key, recovery)| Marker::new(key.prefix(), slot, recovery)),
+            is_native: attempting.is_native,
+            is_asking,
+        }
+    }
+
+    pub(super) async fn run(&self, connection: &C::Connection) -> Result<Report, Failure> {
+        let coverage = match &self.marker {
+            None => None,
+            Some(_) if self.is_native => Some(Coverage::NATIVE),
+            // Without `ASKING`, so that a migration never finds the marker on both nodes.
+            Some(marker) => match self.update(marker, connection).await {
+                // The redirection is the marker's, and the attempt must follow only its own.
+                Err(failure) if failure.is_redirection() || failure.is_split() => {
+                    Some(Coverage::Moving)
+                }
+                Err(failure) if failure.is_missing_command() || failure.is_unknown_error() => {
+                    Some(Coverage::DENIED)
+                }
+                result => return result,
+            },
+        };
+        Ok(Report {
+            facts: self.read_facts(connection).await?,
+            coverage,
+            received: Moment::now(),
+        })
+    }
+
+    /// Whether later attempts may rely on `report`. A server that hides its facts from a script
+    /// without a key may accept the same script with one.
+    pub(super) fn is_conclusive(&self, report: &Report) -> bool {
+        self.key.is_some() || !report.facts.is_from_rejection
+    }
+
+    async fn read_facts(&self, connection: &C::Connection) -> Result<Facts, Failure> {
+        let key = self.key.as_ref().map(LockKey::as_str);
+        let mut commands = Vec::from_iter(self.is_asking.then(|| vec!["ASKING"]));
+        commands.push(facts_command(key, self.is_native));
+        let reply = connection.send_all(&commands).await?.pop();
+        match reply.unwrap_or(Ok(Reply::Nil)) {
+            Ok(reply) => Ok(Facts::from_reply(&reply).unwrap_or_default()),
+            Err(failure) if failure.rejects_only_this_command() => {
+                Ok(Facts::from_rejection(&failure))
+            }
+            Err(failure) => Err(failure),
+        }
+    }
+
+    async fn update(&self, marker: &Marker, connection: &C::Connection) -> Result<Report, Failure> {
+        let command = marker.command();
+        let command: Vec<_> = command.iter().map(String::as_str).collect();
+        let reply = connection.send(&command).await?;
+        let received = Moment::now();
+        let facts = Facts::from_reply(&reply).unwrap_or_default();
+        let mut coverage = marker.read(&facts, &reply)?;
+        // Only the first client that sees an identity needs to check it.
+        if let Coverage::Covered(history) = coverage
+            && history.first_seen.is_zero()
+            && let Some(pause) = marker.pause().decide(&history, &received)
+            && pause.is_recovery
+            && boxed(self.has_other_identity(marker, &facts)).await
+        {
+            coverage = Coverage::UNSTABLE;
+        }
+        Ok(Report {
+            facts,
+            coverage: Some(coverage),
+            received,
+        })
+    }
+
+    /// Whether a second connection shows another identity than `facts`. Such a service would pause
+    /// for each new connection. If the server has really restarted again, the first connection is
+    /// closed, and no attempt relies on this result.
+    async fn has_other_identity(&self, marker: &Marker, facts: &Facts) -> bool {
+        let identity = async {
+            let ((connection, _), _switch) = self.server.connect().await.ok()?;
+            let command = facts_command(Some(&marker.key), false);
+            let reply = connection.send(&command).await.ok()?;
+            Facts::from_reply(&reply)?.identity
+        };
+        let timeout = self.server.endpoint().connection_wait;
+        let other = tokio::time::timeout(timeout, identity).await.ok().flatten();
+        let identities = other.zip(facts.identity.as_ref());
+        identities.is_some_and(|(other, first)| other.to_string() != first.to_string())
+    }
+}

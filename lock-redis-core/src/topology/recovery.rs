@@ -1,0 +1,73 @@
+//! Updates the markers of the recovery pause without an attempt: for a holder, and for an operator.
+
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+use lock_core::backend::kit::boxed;
+use lock_core::backend::{BackendError, LockKey, Moment};
+
+use super::admission::Report;
+use super::connection::Attempting;
+use super::marker::PrefixId;
+use super::opening::open_for_request;
+use super::{Deployment, Link, Topology, slot};
+use crate::driver::Client;
+
+impl<C: Client> Deployment<C> {
+    /// Identifies the marker that covers `key`.
+    pub(crate) fn marker_of(&self, key: &LockKey) -> (PrefixId, Option<u16>) {
+        let marker_slot = match &self.topology {
+            Topology::Server(_) => None,
+            Topology::Cluster(info) => info.marker_slot(slot(key.as_str())),
+        };
+        (PrefixId::of(key), marker_slot)
+    }
+
+    /// Updates the marker of the attempt's key if the connection has closed or is new, or if the
+    /// marker is a minute behind `last_use`. Otherwise this sends nothing. A failure is left to the
+    /// next call, and the renewals report it.
+    pub(crate) async fn record_use(&self, attempting: Attempting<'_>, last_use: &Moment) {
+        let (Ok(link), Some(key)) = (self.link(), attempting.key) else {
+            return;
+        };
+        let prefix = PrefixId::of(key);
+        match &*link {
+            Link::Server(server) => {
+                if !server.has_recorded(prefix, last_use)
+                    && let Ok(open) = boxed(open_for_request(server)).await
+                {
+                    drop(boxed(server.admit(&open, attempting, false)).await);
+                }
+            }
+            Link::Cluster(cluster) => {
+                let slot = slot(key.as_str());
+                if !cluster.has_recorded(slot, prefix, last_use) {
+                    drop(boxed(cluster.admit(slot, attempting)).await);
+                }
+            }
+        }
+    }
+
+    /// Inspects the marker of each primary. Returns the name of each with its report.
+    pub(crate) async fn inspect_markers(
+        &self,
+        attempting: Attempting<'_>,
+    ) -> Vec<Result<(String, Report), BackendError>> {
+        let markers = match self.link().as_deref() {
+            Ok(Link::Server(server)) => vec![(Arc::clone(server), None)],
+            Ok(Link::Cluster(cluster)) => cluster.markers(),
+            Err(error) => return vec![Err(error.clone())],
+        };
+        let reports = markers.into_iter().map(|(server, marker_slot)| async move {
+            let attempting = Attempting {
+                marker_slot,
+                ..attempting
+            };
+            let open = server.open().await?;
+            let report = server.inspect(&open, attempting, false).await;
+            let report = report.map_err(|failure| self.request_failed(&failure))?;
+            Ok((server.server().to_string(), report))
+        });
+        join_all(reports.map(boxed)).await
+    }
+}
