@@ -38,8 +38,8 @@ macro_rules! public_builder {
         /// | listing locks and jobs | add `+scan` |
         ///
         /// Locks also work without `+info`, but the backend then cannot detect a server that evicts
-        /// locks, or a replica that accepts writes. With Redis 6.2 or native commands, the server
-        /// logs that denied command up to once a minute for each connection.
+        /// locks, a replica that accepts writes, a restart or a failover. With Redis 6.2 or native
+        /// commands, the server logs that denied command up to once a minute for each connection.
         ///
         /// The user on a sentinel needs `+sentinel|get-master-addr-by-name`.
         ///
