@@ -82,6 +82,10 @@ impl Group {
         {
             return first.clone();
         }
+        if !may_be_applied && let Some(pause) = self.deciding_pause(errors) {
+            let context = format!("too few of {} stores grant new locks", self.len());
+            return pause.clone().with_prefix(context);
+        }
         let kind = if may_be_applied || errors.iter().any(BackendError::may_have_been_applied) {
             BackendErrorKind::Unknown
         } else {
@@ -89,6 +93,19 @@ impl Group {
         };
         let message = format!("too few of {} stores responded", self.len());
         with_causes(kind, message, errors)
+    }
+
+    /// The recovery pause after which a majority can grant a lock. `None` if the other `errors`
+    /// prevent a majority by themselves.
+    fn deciding_pause<'a>(&self, errors: &'a [BackendError]) -> Option<&'a BackendError> {
+        let pauses = errors.iter();
+        let pauses = pauses.filter_map(|error| Some((error.pause_left()?, error)));
+        let mut pauses: Vec<_> = pauses.collect();
+        pauses.sort_by_key(|(left, _)| *left);
+        let available = self.len().saturating_sub(errors.len());
+        let missing = self.majority().saturating_sub(available);
+        let (_, error) = pauses.get(missing.checked_sub(1)?)?;
+        Some(*error)
     }
 }
 
@@ -102,9 +119,11 @@ pub(super) fn with_causes(
         message = format!("{message}; {cause}");
     }
     let error = BackendError::new(kind, message);
-    match causes.first() {
+    // The error must not inherit a member's pause, because the caller would sleep until its end.
+    let mut failures = causes.iter().filter(|cause| cause.pause_left().is_none());
+    match failures.clone().next() {
         Some(first) => error
-            .with_cause(causes.iter().find_map(BackendError::known_cause))
+            .with_cause(failures.find_map(BackendError::known_cause))
             .with_source(first.clone()),
         None => error,
     }

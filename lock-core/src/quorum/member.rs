@@ -167,12 +167,14 @@ impl Member {
     }
 
     /// Sends an attempt. If the owner's release begins meanwhile, the attempt may arrive after that
-    /// release. The member then gets a second release.
+    /// release. The member then gets a second release. Set `is_repair` only if a majority has the
+    /// owner's entry.
     pub(super) async fn acquire(
         self: Arc<Self>,
         owner: Arc<ActiveOwner>,
         ttl: Duration,
         waiter: Option<Waiter>,
+        is_repair: bool,
     ) -> Result<Attempt, BackendError> {
         let mut pending = PendingEntry {
             member: &self,
@@ -188,6 +190,7 @@ impl Member {
         }
         let mut request = AcquireRequest::new(owner.key(), owner.owner(), ttl).without_tokens();
         request.waits = waiter.is_some();
+        request.is_repair = is_repair;
         if let Some(waiter) = &waiter {
             (request.place, request.max_silence) = (waiter.place.as_ref(), waiter.max_silence);
         }
@@ -206,6 +209,7 @@ impl Member {
     pub(super) fn may_have_entry(&self, answer: &Result<Attempt, BackendError>) -> bool {
         match answer {
             Ok(answer) => matches!(answer, Attempt::Granted(_)),
+            Err(error) if error.pause_left().is_some() => false,
             Err(error) => error.may_have_been_applied() || self.capabilities.resends,
         }
     }
@@ -374,8 +378,10 @@ impl Member {
     async fn send<T: Answer>(&self, request: impl Future<Output = T>) -> T {
         let sent = self.health.record_request();
         let answer = request.await;
-        self.health.record_answer(sent, answer.error());
-        if answer.error().is_some() {
+        // A member in its recovery pause works: it renews, releases and accepts repairs.
+        let failure = answer.error().filter(|error| error.pause_left().is_none());
+        self.health.record_answer(sent, failure);
+        if failure.is_some() {
             // The next connection may lead to another server.
             self.independence.forget();
         }

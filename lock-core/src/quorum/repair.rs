@@ -78,7 +78,7 @@ impl Repair {
         let left = move || Some(ttl.saturating_sub(sent.elapsed())).filter(|it| *it >= MIN_TTL);
         let first_ttl = left()?.min(MAX_TTL);
         Some(async move {
-            let attempt = Arc::clone(&member).acquire(Arc::clone(&owner), first_ttl, None);
+            let attempt = Arc::clone(&member).acquire(Arc::clone(&owner), first_ttl, None, true);
             // The restored entry can expire before the period of `keep_for` ends: an attempt is
             // limited to 24 h, and it does not change an entry that a late copy has created. No
             // renewal follows `keep_for`, so the entry is extended here.

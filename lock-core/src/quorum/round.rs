@@ -3,8 +3,12 @@
 //! An attempt keeps its entries until it ends. Once it has released them, it never asks again: a
 //! late copy of that release would delete a new entry of the same owner. A caller that waits makes
 //! its next attempt with a new owner.
+//!
+//! A member in its recovery pause casts no vote. It gets the entry as a *repair* as soon as a
+//! majority has granted the lock, so that the lock survives the restart of another member.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use super::Quorum;
@@ -39,6 +43,8 @@ pub(super) struct Round<'a> {
     request: &'a AcquireRequest<'a>,
     owner: Arc<ActiveOwner>,
     votes: Requests<Result<Attempt, BackendError>>,
+    /// Whether a majority has granted the lock. Requests that outlive the round share this flag.
+    is_granted: Arc<AtomicBool>,
 }
 
 impl<'a> Round<'a> {
@@ -48,6 +54,7 @@ impl<'a> Round<'a> {
             request,
             owner: quorum.owners.activate(request.key, request.owner),
             votes: Requests::new(&quorum.members),
+            is_granted: Arc::new(AtomicBool::new(request.is_repair)),
         }
     }
 
@@ -81,8 +88,18 @@ impl<'a> Round<'a> {
         self.votes.send(members, |member| {
             let (owner, contention) = (Arc::clone(&self.owner), self.quorum.contention.clone());
             let (ttl, waiter) = (self.request.ttl, waiter.cloned());
+            let is_granted = Arc::clone(&self.is_granted);
             async move {
-                let vote = member.acquire(Arc::clone(&owner), ttl, waiter).await;
+                let vote = loop {
+                    let is_repair = is_granted.load(Ordering::Relaxed);
+                    let member = Arc::clone(&member);
+                    let vote = member.acquire(Arc::clone(&owner), ttl, waiter.clone(), is_repair);
+                    let vote = vote.await;
+                    // A pause can be reported after the grant. Then repair the member from here.
+                    if is_repair || !is_paused(&vote) || !is_granted.load(Ordering::Relaxed) {
+                        break vote;
+                    }
+                };
                 // Recorded inside the request, so that a "busy" response counts even if it arrives
                 // after the attempt has ended.
                 if let Ok(Attempt::Busy(_)) = vote {
@@ -93,6 +110,14 @@ impl<'a> Round<'a> {
         });
     }
 
+    /// Repairs the members that have reported a pause. Call it when a majority has granted.
+    fn repair_paused(&mut self) {
+        self.is_granted.store(true, Ordering::Relaxed);
+        let has_paused = |member: &usize| self.votes.answer_of(*member).is_some_and(is_paused);
+        let paused: Vec<_> = (0..self.quorum.members.len()).filter(has_paused).collect();
+        self.ask(paused, None);
+    }
+
     /// Asks the members until the attempt is decided.
     pub(super) async fn run(mut self) -> Result<Attempt, BackendError> {
         let (start, members) = (Moment::now(), &self.quorum.members);
@@ -100,6 +125,7 @@ impl<'a> Round<'a> {
         self.ask_missing();
         loop {
             if self.grants().filter(|is_grant| *is_grant).count() >= members.majority() {
+                self.repair_paused();
                 // Polls the remaining requests once, so that each is sent before the caller can
                 // release the lock.
                 while self.votes.next_within(Duration::ZERO).await.is_some() {}
@@ -225,4 +251,8 @@ impl<'a> Round<'a> {
         };
         asked.iter().filter(may_remain).count() >= members.majority()
     }
+}
+
+fn is_paused(vote: &Result<Attempt, BackendError>) -> bool {
+    matches!(vote, Err(error) if error.pause_left().is_some())
 }
