@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use fencelock::{BackendError, Locks, MemoryBackend, Per, Period};
+use fencelock::backend::kit::Pause;
+use fencelock::{BackendError, Locks, MemoryBackend, Moment, Per, Period};
 use lock_testkit::{Effect, Op, Scripted};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
 use tokio::time::{sleep, timeout};
@@ -132,6 +133,41 @@ async fn a_slow_store_is_reported_once_while_its_locks_are_held() {
     assert!(matches!(&warnings(&log)[..], [line] if line.starts_with("the store is slow")));
     let mut all = recorder.snapshotter().snapshot().into_vec().into_iter();
     let counter = all.find(|(key, ..)| key.key().name() == "fencelock_slow_requests_total");
+    assert_eq!(counter.unwrap().3, DebugValue::Counter(2));
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_long_recovery_pause_is_one_warning_and_no_outage() {
+    let _alone = ONE_AT_A_TIME.lock().await;
+    let log = Log::default();
+    let store = Scripted::honest();
+    let recorder = DebuggingRecorder::new();
+    let _tracing = tracing::subscriber::set_default(log.subscriber(tracing::Level::INFO));
+    let _metrics = metrics::set_default_local_recorder(&recorder);
+    let locks = Locks::new(store.clone());
+    for seconds in [2, 30, 30] {
+        let length = Duration::from_secs(seconds);
+        let pause = Pause {
+            end: Moment::now().after(length),
+            is_recovery: true,
+        };
+        let error = Effect::FailBefore(pause.error("the server"));
+        store.on(Op::Acquire).always(error);
+        let elections = (0..5).map(|number| locks.election(("k", number)).spawn());
+        let candidates: Vec<_> = elections.collect();
+        sleep(length / 2).await;
+        store.on(Op::Acquire).clear();
+        sleep(length).await;
+        for candidate in candidates {
+            assert!(candidate.is_leader());
+            candidate.stop().await.unwrap();
+        }
+    }
+    let warnings = warnings(&log);
+    assert_eq!(warnings.len(), 2, "{warnings:?}");
+    assert!(warnings.iter().all(|line| line.contains("ends in 30 s")));
+    let mut all = recorder.snapshotter().snapshot().into_vec().into_iter();
+    let counter = all.find(|(key, ..)| key.key().name() == "fencelock_recovery_pauses_total");
     assert_eq!(counter.unwrap().3, DebugValue::Counter(2));
 }
 

@@ -141,10 +141,9 @@ impl AnyLock {
             Err(error) if error.is_retryable() || matches!(error, LockError::Backend { .. }) => {}
             result => return result,
         }
-        let options = self
-            .options
-            .clone()
-            .with_retry(retry.after(start.elapsed(), 0));
+        let (_, lock) = self.locks.first().ok_or_else(no_names)?;
+        let retry = lock.store().pauses.rest_of(retry, &start, 0);
+        let options = self.options.clone().with_retry(retry);
         let mut result = wait_for_first(&self.choices(&options)?).await;
         if let Err(LockError::TimedOut { waited, .. }) = &mut result {
             *waited = start.elapsed();

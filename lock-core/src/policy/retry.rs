@@ -30,6 +30,15 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 /// assert_eq!(policy.wait_limit(), None);
 /// ```
 ///
+/// # During a recovery pause
+///
+/// After a restart or a failover, a store may grant no new lock for
+/// [a while](crate::backend::BackendErrorCause::RecoveryPause). A waiter sleeps until that pause
+/// ends. The pause uses up no retry, and does not count towards the default time limit.
+///
+/// A limit from [`give_up_after`](Self::give_up_after) still applies, and so does a single attempt.
+/// But every caller sleeps through a pause that ends within 2 s.
+///
 /// # If the store rejects the client
 ///
 /// A wrong password, an untrusted certificate or a missing permission is handled as follows:
@@ -65,6 +74,8 @@ enum DelayStrategy {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 enum Wait {
     Default,
+    /// What is left of the default, for a later step of the same call.
+    RestOfDefault(Duration),
     AtMost(Duration),
     Forever,
 }
@@ -147,7 +158,7 @@ impl RetryPolicy {
     #[must_use]
     pub const fn wait_limit(&self) -> Option<Duration> {
         match (self.wait, self.at_most) {
-            (Wait::AtMost(wait), _) => Some(wait),
+            (Wait::AtMost(wait) | Wait::RestOfDefault(wait), _) => Some(wait),
             (Wait::Forever, _) | (Wait::Default, Some(_)) => None,
             (Wait::Default, None) => Some(DEFAULT_WAIT),
         }
@@ -156,10 +167,20 @@ impl RetryPolicy {
     /// The rest of this policy, after a caller has `waited` and used up `retries`.
     pub(crate) fn after(mut self, waited: Duration, retries: u32) -> Self {
         if let Some(limit) = self.wait_limit() {
-            self.wait = Wait::AtMost(limit.saturating_sub(waited));
+            let rest = limit.saturating_sub(waited);
+            self.wait = if self.has_default_wait() {
+                Wait::RestOfDefault(rest)
+            } else {
+                Wait::AtMost(rest)
+            };
         }
         self.at_most = self.at_most.map(|most| most.saturating_sub(retries));
         self
+    }
+
+    /// Whether the caller has set no time limit, so that a recovery pause does not count.
+    pub(crate) const fn has_default_wait(&self) -> bool {
+        matches!(self.wait, Wait::Default | Wait::RestOfDefault(_))
     }
 
     /// Whether the number of attempts is limited. Then the delays apply even if wake-ups arrive.

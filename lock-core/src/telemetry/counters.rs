@@ -11,5 +11,6 @@ pub(crate) fn register() {
             metric!(counter("fencelock_losses_total", "reason" => reason_name(reason)).increment(0));
         }
         metric!(counter("fencelock_slow_requests_total").increment(0));
+        metric!(counter("fencelock_recovery_pauses_total").increment(0));
     });
 }

@@ -17,6 +17,7 @@
 //! | `fencelock_losses_total` | counter | `reason` |
 //! | `fencelock_releases_total` | counter | `outcome` |
 //! | `fencelock_slow_requests_total` | counter | |
+//! | `fencelock_recovery_pauses_total` | counter | |
 //! | `fencelock_quorum_failures_total` | counter | `member` |
 #![cfg_attr(
     not(all(feature = "tracing", feature = "metrics")),
@@ -294,6 +295,19 @@ pub(crate) fn slow_request(latency: Duration, is_first: bool) {
         #[cfg(feature = "metrics")]
         metric!(counter("fencelock_slow_requests_total").increment(1));
     });
+}
+
+/// An attempt has met a new recovery pause, which `error` describes.
+pub(crate) fn recovery_pause(error: &BackendError) {
+    let report = Report {
+        severity: Severity::MissedWork,
+        message: "the store grants no new locks for a while",
+        reason: Some(Keys::AllHidden.store_cause(error)),
+        ..Report::default()
+    };
+    report.send();
+    #[cfg(feature = "metrics")]
+    catch_panic(|| metric!(counter("fencelock_recovery_pauses_total").increment(1)));
 }
 
 /// The deadline of a held lock is capped, because a request to shorten it may still reach the

@@ -48,6 +48,7 @@ mod provider;
 mod queue;
 mod queue_head;
 mod quorum;
+mod recovery_pause;
 mod refusals;
 mod runtime_end;
 mod runtimes;

@@ -196,6 +196,8 @@ impl DistributedLock {
     /// - [`LockError::Late`], if the response took too long.
     /// - [`LockError::Backend`], [`LockError::Unknown`] and [`LockError::Conflict`], if the store
     ///   failed or rejected the request.
+    /// - [`LockError::Backend`] with a [`pause_left`](LockError::pause_left), during the store's
+    ///   recovery pause. If the pause ends within 2 s, the call waits for that instead.
     ///
     /// # Cancel safety
     ///

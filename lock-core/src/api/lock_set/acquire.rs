@@ -140,7 +140,11 @@ impl<'a> SetAcquirer<'a> {
     /// The policy for the rest of the call.
     fn retry_left(&self) -> RetryPolicy {
         let retry = self.set.options.retry();
-        retry.after(self.start.elapsed(), self.retries.used())
+        let Some(lock) = self.set.locks.first() else {
+            return retry;
+        };
+        let pauses = &lock.store().pauses;
+        pauses.rest_of(retry, &self.start, self.retries.used())
     }
 }
 

@@ -153,8 +153,7 @@ impl Acquirer<'_> {
         let Timeouts {
             usual, extended, ..
         } = self.resolved.timeouts();
-        let wait = self.options.retry().wait_limit().unwrap_or(Duration::MAX);
-        let left = wait.saturating_sub(start.until(&now));
+        let left = self.time_left(&start, &now).unwrap_or(Duration::MAX);
         let timeout = extended.min(left.saturating_add(usual));
         if let Some(head) = head {
             head.heartbeat(now, timeout, false);
@@ -260,6 +259,11 @@ fn run_attempt(
 }
 
 impl FailedAttempt {
+    /// Returns the failure, and lets the next waiter become the queue head.
+    pub(super) fn into_failure(self) -> AttemptFailure {
+        self.failure
+    }
+
     fn error(
         error: LockError,
         latency: Duration,

@@ -244,9 +244,9 @@ impl Acquirer<'_> {
     ) -> Result<(), LockError> {
         let store = &self.context.store;
         let retry = self.options.retry();
-        let wait = retry.wait_limit().unwrap_or(Duration::MAX);
         let delay = retry.longest_delay().filter(|_| retry.is_counted());
-        let limit = wait.saturating_sub(start.elapsed());
+        let left = self.time_left(&start, &Moment::now());
+        let limit = left.unwrap_or(Duration::MAX);
         let claim_ended = pin!(self.wait_for_end_of_claim(head));
         let claim_ended = pin!(store.unless_closed(claim_ended));
         timer::timeout(limit.min(delay.unwrap_or(limit)), claim_ended).await;
@@ -265,7 +265,8 @@ impl Acquirer<'_> {
             let sent = Moment::now();
             let timeout = self.resolved.op_timeout().saturating_add(pause);
             head.heartbeat(sent, timeout, false);
-            let claim = self.find_claim(&key).await.as_ref().map(grant_id);
+            // After a failed read, the caller sends its attempt, which reports the store's error.
+            let claim = self.read_holder(&key).await.as_ref().map(grant_id);
             if claim.is_none_or(|claim| *awaited.get_or_insert(claim) != claim) {
                 return head.reset_claim_timer(sent.elapsed());
             }
@@ -274,14 +275,12 @@ impl Acquirer<'_> {
         }
     }
 
-    /// Reads the entry under `key` with which a waiter asks to get the lock next, and returns the
-    /// holder of that entry. Returns `None` if there is no such entry, or if the read fails. After
-    /// a failed read, the caller sends its attempt, which reports the store's error.
-    async fn find_claim(&self, key: &LockKey) -> Option<Holder> {
+    /// Reads the holder of `key`. Returns `None` if there is no entry, or if the read fails.
+    pub(super) async fn read_holder(&self, key: &LockKey) -> Option<Holder> {
         let store = Arc::clone(&self.context.store);
         let key = key.clone();
         // Read the entry without waiting for the limit on concurrent requests to the store, because
-        // the read counts as part of the attempt that follows it.
+        // the read counts as part of an attempt.
         let timeouts = self.resolved.timeouts();
         let budget = store
             .admit_read(timeouts, timeouts.usual, Duration::ZERO)

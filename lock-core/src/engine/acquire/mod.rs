@@ -12,6 +12,7 @@
 //! | `wait.rs` | when to send the next attempt, and when to give up |
 //! | `pause.rs` | the delay between two attempts, as a pure function |
 //! | `sleep.rs` | what the head waits for: a wake-up, the end of its delay, or a request permit |
+//! | `recovery.rs` | a caller that meets the store's recovery pause |
 //! | `claim.rs` | keeps a waiter from starving on a store without a queue |
 //! | `standby.rs` | a candidate that waits outside the store's queue |
 
@@ -39,6 +40,7 @@ mod claim;
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
 mod pause;
+mod recovery;
 mod single;
 mod sleep;
 mod standby;
@@ -104,6 +106,12 @@ impl<'a> Acquirer<'a> {
     /// Tells the logger whether it must hide this lock's key when it logs the text of an error.
     fn keys_in_logs(&self) -> Keys<'a> {
         Keys::of(self.key, self.resolved.names_key())
+    }
+
+    /// The time from `now` until the limit of a wait that began at `start`; `None` without a limit.
+    fn time_left(&self, start: &Moment, now: &Moment) -> Option<Duration> {
+        let pauses = &self.context.store.pauses;
+        pauses.time_left(self.options.retry(), start, now)
     }
 
     /// Reports the start of each retry delay to `counter`. A call that acquires a set of locks uses
@@ -208,6 +216,11 @@ impl<'a> Acquirer<'a> {
                 };
                 match self.attempt(Some(head), purpose, now).await {
                     Ok(lease) => return Ok(lease),
+                    Err(failed) if is_single && failed.failure.pause_left().is_some() => {
+                        let result = boxed(self.try_during_pause(failed.into_failure())).await;
+                        return result
+                            .map_err(|failure| failure.into_timeout(self.key, start.elapsed()));
+                    }
                     Err(failed) => NextStep::Wait(failed),
                 }
             }

@@ -31,13 +31,26 @@ impl Acquirer<'_> {
         purpose: Purpose,
         start: Moment,
     ) -> Result<NewLease, LockError> {
-        let (head, now) = match self.enter_once(start).await {
-            Ok(Admission::Attempt(head, now)) => (head, now),
-            Ok(Admission::Accepted(lease)) => return Ok(lease),
+        let failure = match self.enter_and_attempt(purpose, start).await {
+            Ok(lease) => return Ok(lease),
+            Err(failure) if failure.pause_left().is_some() => failure,
             Err(failure) => return Err(failure.into_error(self.key)),
         };
+        let result = boxed(self.try_during_pause(failure)).await;
+        result.map_err(|failure| failure.into_error(self.key))
+    }
+
+    pub(super) async fn enter_and_attempt(
+        &self,
+        purpose: Purpose,
+        start: Moment,
+    ) -> Result<NewLease, AttemptFailure> {
+        let (head, now) = match self.enter_once(start).await? {
+            Admission::Attempt(head, now) => (head, now),
+            Admission::Accepted(lease) => return Ok(lease),
+        };
         let result = self.attempt(Some(head), purpose, now).await;
-        result.map_err(|failed| failed.failure.into_error(self.key))
+        result.map_err(|failed| failed.failure)
     }
 
     /// Prepares a caller that tries only once to acquire the lock. If this process is still

@@ -57,7 +57,6 @@ impl Acquirer<'_> {
 pub(super) struct RetryLoop<'a> {
     acquirer: &'a Acquirer<'a>,
     start: Moment,
-    time_limit: Option<Duration>,
     delays: Delays,
     /// When the retry policy allows the next attempt, measured from the start of the wait. `None`
     /// while no retry delay is in progress.
@@ -83,7 +82,6 @@ impl<'a> RetryLoop<'a> {
         Self {
             acquirer,
             start,
-            time_limit: retry.wait_limit(),
             delays: retry.delays(),
             next_retry: None,
             expiry_pause: MIN_DELAY,
@@ -104,14 +102,10 @@ impl<'a> RetryLoop<'a> {
         // other processes to let it acquire the lock next. Release that claim. A queued waiter
         // sends no attempts, so its claim would only block the other processes.
         self.claimant = Claimant::default();
-        let head = self.wait_for_position(waiter).await?;
+        let mut head = self.wait_for_position(waiter).await?;
         let pause = head.pause.min(self.time_left().unwrap_or(Duration::MAX));
         if !pause.is_zero() && head.lease.is_none() {
-            let timeout = pause.saturating_add(self.acquirer.resolved.op_timeout());
-            head.heartbeat(Moment::now(), timeout, false);
-            let closed = pin!(self.store().closed());
-            timer::timeout(pause, closed).await;
-            self.store().check_open(self.key())?;
+            self.acquirer.sleep_as_head(&mut head, pause).await?;
         }
         Ok(head)
     }
@@ -133,7 +127,7 @@ impl<'a> RetryLoop<'a> {
                 QueueCheck::Promoted(head) => return Ok(head),
                 QueueCheck::CheckAgainIn(pause) => pause,
             };
-            if retry.is_counted() {
+            if retry.is_counted() && !self.waits_for_recovery() {
                 // The retry policy limits the number of attempts, but only the queue head sends
                 // attempts. So that the limit also applies to the waiters behind the head, count
                 // one busy attempt each time a retry delay passes.
@@ -158,6 +152,12 @@ impl<'a> RetryLoop<'a> {
             let elapsed = self.start.elapsed();
             self.next_retry = self.next_retry.filter(|retry| *retry > elapsed);
         }
+    }
+
+    /// Whether the store's recovery pause keeps a queued waiter from using up its retries.
+    fn waits_for_recovery(&self) -> bool {
+        let pauses = &self.store().pauses;
+        pauses.is_paused() && !pauses.are_too_many_since(&self.start)
     }
 
     /// Returns the error for a waiter that gives up before it has become the queue head.
@@ -199,6 +199,16 @@ impl<'a> RetryLoop<'a> {
             return Err(self.give_up(failure));
         };
         head.publish(failure.clone());
+        if let Some(left) = failure.pause_left() {
+            // A recovery pause is no outage, and uses up no retry.
+            self.outage.answered();
+            let Some(delay) = self.acquirer.delay_during_pause(left, &self.start, latency) else {
+                return Err(self.give_up(failure));
+            };
+            telemetry::waiting(self.key(), delay);
+            self.acquirer.sleep_as_head(&mut head, delay).await?;
+            return Ok(head);
+        }
         if self.is_time_over() || released.is_some() && self.next_retry().is_none() {
             return Err(self.give_up(failure));
         }
@@ -369,8 +379,7 @@ impl<'a> RetryLoop<'a> {
     }
 
     fn time_left_at(&self, now: &Moment) -> Option<Duration> {
-        self.time_limit
-            .map(|limit| limit.saturating_sub(self.start.until(now)))
+        self.acquirer.time_left(&self.start, now)
     }
 
     fn is_time_over(&self) -> bool {

@@ -9,6 +9,7 @@
 //! | `requests.rs` | a method for each request, and the steps that all of them take |
 //! | `outcome.rs` | the result of a request: a response, not applied, or unknown |
 //! | `slowness.rs` | the longer timeouts after a slow request |
+//! | `pauses.rs` | the store's recovery pauses, which extend the default wait |
 //! | `window.rs` | flow control for the callers of a slow store |
 //! | `rejection_timer.rs` | how long a waiting caller retries after permanent errors |
 //! | `abandoned.rs` | the attempts that the store may still apply |
@@ -34,6 +35,7 @@ use crate::types::key::LockKey;
 
 mod abandoned;
 mod outcome;
+mod pauses;
 mod pending;
 mod rejection_timer;
 mod requests;
@@ -42,6 +44,8 @@ mod window;
 
 use abandoned::AbandonedAttempts;
 pub(crate) use outcome::Outcome;
+pub(crate) use pauses::BRIEF;
+use pauses::Pauses;
 pub(crate) use pending::PendingRelease;
 use pending::PendingReleases;
 #[cfg(feature = "calendar")]
@@ -69,6 +73,7 @@ pub(crate) struct StoreClient {
     wakeups: Option<Arc<dyn Wakeups>>,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
+    pub(crate) pauses: Pauses,
     /// The releases in flight. `try_acquire` waits for those of its lock, so that it does not find
     /// the lock still busy. Requests that remove a waiter from the store's queue are tracked too.
     ///
@@ -107,6 +112,7 @@ impl StoreClient {
             backend,
             losses: LossLog::default(),
             outages: OutageLog::default(),
+            pauses: Pauses::default(),
             pending_releases: Arc::default(),
             abandoned: AbandonedAttempts::default(),
             slowness: Slowness::default(),

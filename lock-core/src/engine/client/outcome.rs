@@ -26,6 +26,8 @@ impl<T> Outcome<T> {
     pub(super) fn of(result: Result<T, BackendError>, resends: bool) -> Self {
         match result {
             Ok(response) => Self::Answered(response),
+            // No copy of a paused attempt was sent.
+            Err(error) if error.pause_left().is_some() => Self::NotApplied(error),
             Err(error) if error.may_have_been_applied() || resends => Self::Unknown(error),
             Err(error) => Self::NotApplied(error),
         }

@@ -108,6 +108,9 @@ impl StoreClient {
             if matches!(outcome, Outcome::Answered(_)) && !self.has_accepted() {
                 self.has_accepted.store(true, Ordering::Relaxed);
             }
+            if let Some(error) = outcome.error() {
+                self.pauses.record(error);
+            }
         })
     }
 

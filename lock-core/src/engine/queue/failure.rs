@@ -43,6 +43,14 @@ impl AttemptFailure {
         }
     }
 
+    /// The time until the store's recovery pause ends, if the attempt has failed because of one.
+    pub(crate) fn pause_left(&self) -> Option<Duration> {
+        match self {
+            Self::Busy { .. } => None,
+            Self::Error(error) => error.pause_left(),
+        }
+    }
+
     /// Converts the failure into the error for a caller that makes only one attempt and does not
     /// wait.
     pub(crate) fn into_error(self, key: &LockKey) -> LockError {

@@ -15,6 +15,7 @@ use crate::jobs::notes::{Found, JobState, RUNNING, USED_UP};
 use crate::jobs::run::guard::PeriodGuard;
 use crate::jobs::run::meter::Meter;
 use crate::jobs::run::stop::StopSignal;
+use crate::policy::RetryPolicy;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
 use crate::types::error::LockError;
@@ -38,9 +39,9 @@ impl OncePer {
         meter: &mut Meter,
     ) -> Result<Option<PeriodGuard>, LockError> {
         let period = self.check()?;
-        let wait = self.longest_wait(&period);
+        let retry = self.retry_in(&period);
         let Some((guard, room)) = self
-            .lock_unless_done(&period, waits.then_some(wait), USED_UP)
+            .lock_unless_done(&period, waits.then_some(retry), USED_UP)
             .await?
         else {
             return Ok(None);
@@ -50,38 +51,46 @@ impl OncePer {
             .await
     }
 
-    /// How long a single call may wait for its turn in `period`.
-    pub(crate) fn longest_wait(&self, period: &Period) -> Duration {
-        let limit = self.lock.options().retry().wait_limit();
-        limit.unwrap_or(Duration::MAX).min(period.time_to_start())
+    /// How a single call waits for its turn in `period`. The policy always has a time limit.
+    pub(crate) fn retry_in(&self, period: &Period) -> RetryPolicy {
+        let retry = self.lock.options().retry();
+        let longest = period.time_to_start();
+        match retry.wait_limit() {
+            Some(limit) if limit <= longest => retry,
+            _ => retry.give_up_after(longest),
+        }
     }
 
     /// Acquires the lock, and returns it with a free key for the note of `period`. Returns `None`
-    /// if the period is done. Without a `wait`, it makes one attempt. It reads the notes under
+    /// if the period is done. Without a `retry`, it makes one attempt. It reads the notes under
     /// `likely_keys` first, to avoid waiting for the lock.
     pub(crate) async fn lock_unless_done(
         &self,
         period: &Period,
-        wait: Option<Duration>,
+        retry: Option<RetryPolicy>,
         likely_keys: &[&'static str],
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
-        let (waits, wait) = (wait.is_some(), wait.unwrap_or_default());
-        let end = Moment::now().after(wait);
+        let start = Moment::now();
+        let rest = || retry.map(|retry| self.lock.store().pauses.rest_of(retry, &start, 0));
+        let time_left = || {
+            rest()
+                .and_then(|rest| rest.wait_limit())
+                .unwrap_or_default()
+        };
         // A store error is ignored here: the acquisition below retries or reports it.
-        if self.lock.has_note(likely_keys, period, wait).await {
+        if self.lock.has_note(likely_keys, period, time_left()).await {
             return Ok(None);
         }
-        let lock = self.lock.clone().with_wait(end.left(&Moment::now()));
-        let guard = if waits {
-            lock.acquire().await
-        } else {
-            lock.try_acquire().await
+        let guard = match rest() {
+            Some(rest) => self.lock.clone().with_retry(rest).acquire().await,
+            None => self.lock.try_acquire().await,
         };
         let guard = match guard {
             Err(busy) if busy.is_busy() => return self.give_up(period, busy).await.map(|()| None),
             guard => guard?,
         };
-        self.unless_done(guard, period, waits, end).await
+        let end = Moment::now().after(time_left());
+        self.unless_done(guard, period, retry.is_some(), end).await
     }
 
     /// Reads all notes while holding the lock, with retries until `end`. Only this read is

@@ -327,8 +327,9 @@ impl Repeater {
             window.closes.left(&Moment::now())
         });
         let wait = Box::pin(async {
+            let retry = job.lock.options().retry().give_up_after(left());
             let error = match job
-                .lock_unless_done(period, Some(left()), USUALLY_USED_UP)
+                .lock_unless_done(period, Some(retry), USUALLY_USED_UP)
                 .await
             {
                 Ok(taken) => return taken.ok_or(NoRun::Done),

@@ -32,8 +32,8 @@ impl OncePer {
     ) -> Result<Result<Option<PeriodGuard>, Duration>, LockError> {
         let period = self.check()?;
         let began = Moment::now();
-        let end = began.after(self.longest_wait(&period));
-        let wait_left = || waits.then(|| end.left(&Moment::now()));
+        let retry = self.retry_in(&period);
+        let rest = || waits.then(|| self.lock.store().pauses.rest_of(retry, &began, 0));
         let window = StartTimes::default().window(period.clone())?;
         let mut progress = Progress::new(period.clone());
         loop {
@@ -46,7 +46,7 @@ impl OncePer {
             let mut starts = boxed(self.peek_starts(&period)).await;
             let mut backoff = backoff_after(starts);
             if backoff.is_zero() || !boxed(self.is_idle_and_not_done(&period)).await {
-                let taken = boxed(self.lock_unless_done(&period, wait_left(), USED_UP)).await?;
+                let taken = boxed(self.lock_unless_done(&period, rest(), USED_UP)).await?;
                 let Some((guard, room)) = taken else {
                     return Ok(Ok(None));
                 };
@@ -62,7 +62,9 @@ impl OncePer {
                     return Ok(Ok(Some(guard)));
                 }
             }
-            let left = wait_left().unwrap_or_default();
+            let left = rest()
+                .and_then(|rest| rest.wait_limit())
+                .unwrap_or_default();
             if left.is_zero() {
                 // A new process makes the next call, and such a process waits a little longer.
                 return Ok(Err(progress.backoff(starts, &window, Duration::ZERO)));

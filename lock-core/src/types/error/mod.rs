@@ -295,6 +295,16 @@ impl LockError {
         }
     }
 
+    /// Returns the time until the store's [recovery pause](BackendErrorCause::RecoveryPause) ends,
+    /// if the call has failed because of one. The result is zero after that end.
+    #[must_use]
+    pub fn pause_left(&self) -> Option<Duration> {
+        match self {
+            Self::Backend { source, .. } => source.pause_left(),
+            _ => None,
+        }
+    }
+
     /// Whether the table of the locks does not exist. A migration may be about to create it.
     pub(crate) fn is_missing_table(&self) -> bool {
         matches!(self, Self::Backend { source, .. }

@@ -1,0 +1,129 @@
+//! The recovery pauses that the store has reported, and how they change a caller's time limit.
+//!
+//! Only a queue head sees the error of a paused attempt. The waiters behind it, and the calls that
+//! consist of several waits, learn of the pause from this record.
+//!
+//! The default wait does not count a pause. An explicit limit grows only for a brief wait, by at
+//! most [`BRIEF`]. The record keeps only [`MAX_PAUSES`], so a limited wait ends even if the store
+//! pauses again and again.
+
+use std::collections::VecDeque;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use crate::backend::kit::RecoveryPause;
+use crate::policy::RetryPolicy;
+use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::mutex::lock;
+use crate::telemetry;
+use crate::types::error::BackendError;
+
+/// A pause that ends within this time is *brief*: every caller sleeps through it.
+pub(crate) const BRIEF: Duration = RecoveryPause::REPORT_WAIT;
+
+/// The maximum number of pauses that one limited wait sleeps through.
+const MAX_PAUSES: usize = 8;
+
+/// Two reports describe the same pause if their ends differ by at most this time.
+const TOLERANCE: Duration = RecoveryPause::REPORT_INTERVAL;
+
+/// The latest pauses of one store. In a cluster, the pause of any primary counts.
+#[derive(Default)]
+pub(crate) struct Pauses {
+    /// Whether `latest` has an element. Until then, this flag lets waiters skip the mutex.
+    has_any: AtomicBool,
+    /// In the order of time, without overlaps.
+    latest: Mutex<VecDeque<Span>>,
+}
+
+/// A pause, or the time by which a pause has grown.
+struct Span {
+    start: Deadline,
+    end: Deadline,
+}
+
+impl Pauses {
+    /// Records the pause that `error` reports, if any. Logs a new pause, unless it is brief.
+    pub(super) fn record(&self, error: &BackendError) {
+        let Some(left) = error.pause_left() else {
+            return;
+        };
+        let now = Moment::now();
+        let mut latest = lock(&self.latest);
+        let known_end = latest.back().map(|span| span.end);
+        let known_left = known_end.map_or(Duration::ZERO, |end| end.left(&now));
+        let added = left.saturating_sub(known_left);
+        if known_end.is_some_and(|end| end.past(&now).saturating_add(added) <= TOLERANCE) {
+            return;
+        }
+        if latest.len() == MAX_PAUSES {
+            latest.pop_front();
+        }
+        latest.push_back(Span {
+            start: now.after(known_left),
+            end: now.after(left),
+        });
+        self.has_any.store(true, Ordering::Relaxed);
+        // Unlock before logging, because a subscriber may use locks itself.
+        drop(latest);
+        if added > BRIEF {
+            telemetry::recovery_pause(error);
+        }
+    }
+
+    /// Whether the store is paused, or its pause has only just ended.
+    pub(crate) fn is_paused(&self) -> bool {
+        let is_current = |span: &Span| span.end.past(&Moment::now()) <= TOLERANCE;
+        lock(&self.latest).back().is_some_and(is_current)
+    }
+
+    /// Whether a wait that began at `start` has met too many pauses to sleep through another one.
+    pub(crate) fn are_too_many_since(&self, start: &Moment) -> bool {
+        let latest = lock(&self.latest);
+        let was_met = |span: &Span| !span.end.left(start).is_zero();
+        latest.len() == MAX_PAUSES && latest.front().is_some_and(was_met)
+    }
+
+    /// The time from `now` until a wait that began at `start` must end. `None` without a limit.
+    pub(crate) fn time_left(
+        &self,
+        retry: RetryPolicy,
+        start: &Moment,
+        now: &Moment,
+    ) -> Option<Duration> {
+        let limit = retry.wait_limit()?;
+        let uncounted = self.uncounted(retry, start, Duration::MAX);
+        Some(
+            limit
+                .saturating_add(uncounted)
+                .saturating_sub(start.until(now)),
+        )
+    }
+
+    /// The policy for the rest of a call that began at `start`, and has used up `retries`.
+    pub(crate) fn rest_of(&self, retry: RetryPolicy, start: &Moment, retries: u32) -> RetryPolicy {
+        let elapsed = start.elapsed();
+        let uncounted = self.uncounted(retry, start, elapsed);
+        retry.after(elapsed.saturating_sub(uncounted), retries)
+    }
+
+    /// How much of the first `period` after `start` does not count towards the limit of `retry`.
+    fn uncounted(&self, retry: RetryPolicy, start: &Moment, period: Duration) -> Duration {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return Duration::ZERO;
+        }
+        let is_default = retry.has_default_wait();
+        let limit = retry.wait_limit().unwrap_or(Duration::MAX);
+        let mut total = Duration::ZERO;
+        for span in &*lock(&self.latest) {
+            let from = span.start.left(start);
+            let to = span.end.left(start);
+            // An explicit limit does not grow for a pause that would outlast it anyway.
+            if is_default || to.saturating_sub(from.max(limit)) <= BRIEF {
+                total = total.saturating_add(to.min(period).saturating_sub(from));
+            }
+        }
+        if is_default { total } else { total.min(BRIEF) }
+    }
+}
