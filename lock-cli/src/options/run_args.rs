@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use fencelock::Per;
+use fencelock::{Per, RetryPolicy};
 
 use crate::options::store_args::{LockArgs, StoreArgs};
 use crate::options::times;
@@ -22,11 +22,17 @@ pub(crate) struct Run {
     #[command(flatten)]
     pub(crate) hold: Hold,
 
-    /// How long to wait for the lock and for its server, such as 90, 10m or forever
-    #[arg(short, long, value_name = "TIME", default_value = "30s", value_parser = times::wait)]
-    pub(crate) wait: Duration,
+    /// How long to wait for the lock and for its server, such as 90, 10m or forever. Default: 30s
+    ///
+    /// After a restart or a failover, a store may grant no new lock for a while. The default does
+    /// not count this recovery pause. An explicit limit counts all but 2s of it.
+    #[arg(short, long, value_name = "TIME", value_parser = times::wait)]
+    pub(crate) wait: Option<Duration>,
 
     /// Make one attempt instead of waiting
+    ///
+    /// If the lock is free but the store is in its recovery pause, the attempt follows that pause.
+    /// Use --wait 0 to fail instead.
     #[arg(short = 'n', long = "try", conflicts_with = "wait")]
     pub(crate) one_attempt: bool,
 
@@ -164,7 +170,7 @@ impl From<Lead> for Run {
             keys: vec![lead.lock.key],
             store: lead.lock.store,
             hold: lead.hold,
-            wait: Duration::MAX,
+            wait: Some(Duration::MAX),
             one_attempt: false,
             shared: false,
             at_most: None,
@@ -246,6 +252,12 @@ pub(crate) struct Hold {
 }
 
 impl Run {
+    /// The limit of `--wait`, or the library's default.
+    pub(crate) fn wait_limit(&self) -> Duration {
+        let default = RetryPolicy::default().wait_limit();
+        self.wait.or(default).unwrap_or(Duration::MAX)
+    }
+
     /// The interval of `--every` or `--leave-to-expire`.
     pub(crate) fn interval(&self) -> Option<Duration> {
         self.every.or(self.leave_to_expire.then_some(self.hold.ttl))

@@ -44,6 +44,7 @@ mod postgres;
 mod quorum;
 #[cfg(all(feature = "azure", feature = "kubernetes", feature = "s3"))]
 mod records;
+mod recovery_pause;
 mod released;
 mod run;
 mod set_ups;

@@ -10,7 +10,7 @@ use fencelock::{
     DistributedLock, Holder, JobFailure, JobState, LocalHandoff, LockBackend as _, LockError,
     LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::commands::run::nesting::runs_under;
 use crate::commands::run::notice::{self, with_notice};
@@ -29,6 +29,9 @@ const OUTER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A start within this time before the end of its period was probably meant for the next one.
 const EARLY_START: Duration = Duration::from_secs(5);
+
+/// How often `--try` waits for a recovery pause, so that it ends even if the pauses do not.
+const MAX_PAUSES: usize = 4;
 
 /// The locks under which the command runs.
 pub(crate) enum Held {
@@ -83,7 +86,7 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
     } else {
         divide(hold.ttl, 8)
     };
-    let options = LockOptions::default()
+    let mut options = LockOptions::default()
         .__as_candidate(run.leads)
         .__with_standby_interval(run.standby_interval)
         .__with_grace(hold.grace().saturating_add(login))
@@ -92,8 +95,10 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
         // This process needs only one fencing token. Without hand-offs it reserves no others, so
         // `status` shows the exact token.
         .with_local_handoff(LocalHandoff::never())
-        .with_label(run.label())
-        .with_wait(run.wait);
+        .with_label(run.label());
+    if let Some(wait) = run.wait {
+        options = options.with_wait(wait);
+    }
     match hold.op_timeout {
         Some(timeout) => options.with_op_timeout(timeout),
         None => options,
@@ -118,7 +123,7 @@ pub(crate) async fn acquire(
     // If an outer `fencelock` holds the lock, waiting could deadlock. Still make one attempt,
     // because a shared lock or a semaphore may have room for this process too.
     let outer = outer_lock(store, run, &mut shown);
-    let outer = timeout(run.wait.max(OUTER_TIMEOUT), outer).await;
+    let outer = timeout(run.wait_limit().max(OUTER_TIMEOUT), outer).await;
     let outer = outer.unwrap_or_default();
     let waits = !run.one_attempt && outer.is_none();
     let tell = |text: String| log_state(run, &text);
@@ -128,6 +133,8 @@ pub(crate) async fn acquire(
     let is_logged = run.leads || log::is_verbose();
     if waits && (is_logged || is_watched) {
         match take(store, run, period, false).await {
+            // The library has logged the recovery pause.
+            Err(error) if error.pause_left().is_some() => {}
             Err(error) if error.is_retryable() && !error.is_busy() && is_watched => {
                 let line = notice::of_store(&error);
                 if shown.as_ref() != Some(&line) {
@@ -151,6 +158,7 @@ pub(crate) async fn acquire(
     }
     let result = match result {
         Some(first) => first,
+        None if !waits && run.wait.is_none() => try_after_pause(store, run, period).await,
         None => with_notice(pin!(take(store, run, period, waits)), notice).await,
     };
     match (result, outer, period) {
@@ -234,6 +242,22 @@ fn first_lock(store: &Store, run: &Run) -> DistributedLock {
         .locks
         .lock(name)
         .with_options(options(store.backend.capabilities(), run))
+}
+
+/// Makes one attempt, after the store's recovery pause if there is one. The library logs the pause.
+async fn try_after_pause(
+    store: &Store,
+    run: &Run,
+    period: Option<&Period>,
+) -> Result<Taken, LockError> {
+    let mut pauses = 0..MAX_PAUSES;
+    loop {
+        let result = take(store, run, period, false).await;
+        match result.as_ref().err().and_then(LockError::pause_left) {
+            Some(left) if pauses.next().is_some() => sleep(left).await,
+            _ => return result,
+        }
+    }
 }
 
 /// Acquires the locks.
@@ -446,7 +470,6 @@ mod tests {
     use clap::Parser as _;
     use fencelock::Locks;
     use lock_testkit::{Effect, Op, Scripted};
-    use tokio::time::sleep;
 
     use super::*;
     use crate::options::args::{Arguments, Task};

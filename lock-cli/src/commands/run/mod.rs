@@ -64,7 +64,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     // Determine the period first, because connecting may last into the next period.
     let period = held::period(run)?;
     // `--wait` also covers a store that is not reachable yet.
-    let connecting = if run.one_attempt || run.wait.is_zero() {
+    let connecting = if run.one_attempt || run.wait_limit().is_zero() {
         Connecting::Now
     } else {
         Connecting::NowOrLater
