@@ -14,6 +14,8 @@ async fn new_processes_connections_and_prefixes_do_not_wait() {
     let key = prefixed("k");
     let mut backend = pausing_at(server.url());
     is_granted_soon(&backend, &key).await;
+    // A prefix without a marker has only the uptime, which is rounded to seconds.
+    sleep(SECOND).await;
     for number in 0..3 {
         // A rolling deployment: the next process starts before the last one ends.
         let next = pausing_at(server.url());

@@ -3,6 +3,8 @@
 //! The holder never renews, so it does not learn of the loss and relies on its whole ttl. Each
 //! scenario also runs without the pause, and must then show two holders.
 
+use std::time::UNIX_EPOCH;
+
 use lock_testkit::server::RedisReplicas;
 use lock_testkit::tcp_proxy::TcpProxy;
 
@@ -196,6 +198,9 @@ async fn empty_restart_in_a_cluster(case: Case) {
     let clients = case.start_both(Backend::cluster(cluster.urls())).await;
     let primary = cluster.master_of(cluster.slot_of("lock:k"));
     let contest = clients.hold().await;
+    // After a start at the end of a second, the rounded uptime is as large as it can be.
+    let is_late = async || UNIX_EPOCH.elapsed().unwrap().subsec_millis() > 880;
+    eventually("the end of a second", is_late).await;
     cluster.nodes[primary].restart_empty();
     cluster.wait_until_up();
     contest.judge().await;

@@ -95,7 +95,8 @@ async fn a_restart_stops_only_new_locks_of_the_prefixes_that_were_in_use() {
 async fn the_marker_costs_one_request_for_each_connection_prefix_and_minute() {
     let server = RedisServer::start();
     let keys = [prefixed("k"), LockKey::with_prefix("other:", "k").unwrap()];
-    is_granted_soon(&pausing_at(server.url()), &keys[0]).await;
+    let earlier = pausing_at(server.url());
+    join_all(keys.iter().map(|key| is_granted_soon(&earlier, key))).await;
     let proxy = Proxy::start(server.port()).await;
     let requests = proxy.on(Match::any()).count();
     let markers = proxy.on(marker_scripts()).count();
