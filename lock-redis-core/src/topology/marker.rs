@@ -134,7 +134,7 @@ impl Marker {
                 };
                 Ok(Coverage::Covered(if self.is_in_cluster {
                     let is_successor = identity.replid2.as_bytes() == previous_replid;
-                    without_migration(history, is_successor)
+                    since_node_is_up(without_migration(history, is_successor))
                 } else {
                     history
                 }))
@@ -156,6 +156,19 @@ impl Marker {
 
 /// How far the uptime can exceed the time since the start.
 const ROUNDING: Duration = Duration::from_secs(1);
+
+/// How long a primary of a cluster rejects all keys after its start (`CLUSTER_WRITABLE_DELAY`).
+const NODE_START_DELAY: Duration = Duration::from_secs(2);
+
+/// Counts a node's restart from the end of [`NODE_START_DELAY`], because no holder can report
+/// earlier.
+fn since_node_is_up(history: ServerHistory) -> ServerHistory {
+    let time_up = |uptime: Duration| uptime.saturating_sub(NODE_START_DELAY);
+    ServerHistory {
+        restart: history.restart.map(time_up),
+        ..history
+    }
+}
 
 /// In a cluster, a marker also changes its server when its slot migrates, which loses nothing. So a
 /// promotion counts only if the node `is_successor` of the marker's last server, and a start only
