@@ -116,6 +116,17 @@ async fn empty_restart_with_the_client_of_the_application(case: Case) {
     contest.judge().await;
 }
 
+/// The holder's attempts to connect have failed for a while, and must not have slowed down.
+async fn empty_restart_after_an_outage(case: Case) {
+    let mut server = RedisServer::start();
+    let clients = case.start_both(Backend::builder(server.url())).await;
+    let contest = clients.hold().await;
+    server.stop();
+    sleep(PAUSE / 2).await;
+    server.restart_empty();
+    contest.judge().await;
+}
+
 async fn two_restarts(case: Case) {
     let mut server = RedisServer::start();
     let clients = case.start_both(Backend::builder(server.url())).await;
@@ -234,6 +245,7 @@ macro_rules! scenarios {
 scenarios!(
     empty_restart,
     empty_restart_with_the_client_of_the_application,
+    empty_restart_after_an_outage,
     two_restarts,
     recent_snapshot,
     old_snapshot,
