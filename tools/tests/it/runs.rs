@@ -61,7 +61,7 @@ pub(crate) fn assert_sound(mut command: Command, kinds: &[&str]) -> Output {
 }
 
 /// Too many runs at once starve each other of CPU, and then find no progress.
-fn run_in_turn(command: Command) -> Output {
+pub(crate) fn run_in_turn(command: Command) -> Output {
     static TURNS: [Mutex<()>; 3] = [const { Mutex::new(()) }; 3];
     static STARTED: AtomicUsize = AtomicUsize::new(0);
     let _turn = TURNS[STARTED.fetch_add(1, Ordering::Relaxed) % 3].lock();

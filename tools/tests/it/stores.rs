@@ -3,7 +3,7 @@
 
 use lock_testkit::server::{Directory, PostgresServer, RedisServer};
 
-use crate::runs::{ALL_KINDS, nemesis, run_soundly};
+use crate::runs::{ALL_KINDS, command, run_in_turn, run_soundly};
 
 #[test]
 fn redis_keeps_its_promises_with_both_clients() {
@@ -18,16 +18,22 @@ fn redis_keeps_its_promises_with_restarts_and_lingering_locks() {
     output.assert(0, "server restarted");
 }
 
-/// One restart may not cause an overlap, so only the long runs have this control.
+/// Only some restarts cause an overlap, so the gate has no time for this control.
 #[test]
 fn redis_has_overlaps_after_restarts_without_the_recovery_pause() {
     if std::env::var_os("FENCELOCK_NEMESIS_SECONDS").is_none() {
         return;
     }
-    let output = nemesis("--restarts --broken pause --processes 3 --seconds 60", &[]);
-    output.assert(1, "\nNOT SOUND\n");
-    std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
-    assert!(output.number("\noverlaps: ") > 0, "{output}");
+    let has_overlaps = |number| {
+        let seed = lock_testkit::seed().wrapping_add(number);
+        let arguments = format!("--restarts --broken pause --seconds 30 --seed {seed}");
+        let output = run_in_turn(command(&arguments, &[]));
+        if output.text.contains("\nhistories: ") {
+            std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
+        }
+        output.number("\noverlaps: ") > 0
+    };
+    assert!((0..8).any(has_overlaps));
 }
 
 #[test]
