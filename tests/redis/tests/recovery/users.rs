@@ -1,10 +1,13 @@
-//! Default settings, jobs and quorums during a pause.
+//! The pause with default settings, jobs, quorums and native commands.
 
 use std::sync::Arc;
 use std::time::SystemTime;
 
 use lock_core::{Per, Period, Quorum};
+use lock_testkit::server::Program;
+use tracing::Level;
 
+use crate::support::log::Log;
 use crate::support::recovery::*;
 use crate::support::*;
 
@@ -70,4 +73,24 @@ async fn a_quorum_keeps_its_lock_in_a_rolling_restart() {
     }
     is_renewed(&guard).await;
     guard.release().await.unwrap();
+}
+
+#[tokio::test]
+async fn native_commands_get_locks_and_one_warning() {
+    if !Program::Valkey.is_here() {
+        return;
+    }
+    let server = crate::setups::native::options().start();
+    let backend = pausing(Backend::builder(server.url()).with_native_commands());
+    let (log, listening) = Log::start(Level::WARN);
+    for name in ["k1", "k2"] {
+        assert_eq!(wait_for(&backend, &prefixed(name)).await, Duration::ZERO);
+    }
+    drop(listening);
+    let log = log.text();
+    assert_eq!(
+        log.matches("recovery pause does not cover").count(),
+        1,
+        "{log}"
+    );
 }

@@ -13,3 +13,10 @@ async fn the_certificates_are_used() {
     let client = Client::build_with_tls(server.url(), trusting(&authority.certificate())).unwrap();
     round_trip(&Backend::from_client(client)).await;
 }
+
+/// RESP3 comes first, although the client's default is RESP2.
+#[tokio::test]
+async fn resp2_is_used_if_the_server_has_no_hello() {
+    let server = server_without("HELLO");
+    round_trip(&external(&server.url())).await;
+}
