@@ -55,7 +55,7 @@ fn a_long_pause_is_explained_once_and_a_limit_a_holder_or_a_signal_ends_the_wait
         eventually(WARNING, || stage.read("log").contains(WARNING));
         tool.signal(Signal::TERM);
         assert_eq!(tool.code(), 143);
-        assert_eq!(stage.read("log").matches("recovery_pause").count(), 1);
+        assert_eq!(stage.read("log").matches("pause ends in").count(), 1);
     }
     stage.server.cli(&["SET", "k", "another", "EX", "600"]);
     assert_eq!(Tool::start(run(&stage, "1h", "--try")).code(), 75);
