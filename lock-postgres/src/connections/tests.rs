@@ -30,12 +30,17 @@ struct State {
     is_down: AtomicBool,
     /// How long a login takes. Its session exists from the start.
     login_time: Mutex<Duration>,
+    /// How long a call waits for the next connection that is opened.
+    expected_wait: Mutex<Duration>,
 }
 
 struct FakeDriver(Arc<State>);
 
 /// Responds to the query that counts stuck sessions. Any call hangs.
-struct FakeConnection(Arc<State>);
+struct FakeConnection {
+    state: Arc<State>,
+    expected_wait: Duration,
+}
 
 impl fmt::Display for FakeDriver {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -55,7 +60,10 @@ impl Driver for FakeDriver {
         state
             .most_sessions
             .fetch_max(others.saturating_add(1), Relaxed);
-        let connection = FakeConnection(Arc::clone(state));
+        let connection = FakeConnection {
+            state: Arc::clone(state),
+            expected_wait: *lock(&state.expected_wait),
+        };
         let login_time = *lock(&state.login_time);
         if !login_time.is_zero() {
             sleep(login_time).await;
@@ -73,7 +81,7 @@ impl Driver for FakeDriver {
 impl Connection for FakeConnection {
     async fn query(&self, _: &str) -> Result<Vec<Row>, Failure> {
         sleep(Duration::from_millis(10)).await;
-        let stuck = self.0.stuck.load(Relaxed).try_into().unwrap();
+        let stuck = self.state.stuck.load(Relaxed).try_into().unwrap();
         Ok(vec![Row(vec![Value::Number(stuck)])])
     }
 
@@ -85,12 +93,16 @@ impl Connection for FakeConnection {
         pending().await
     }
 
+    fn expected_wait(&self, _: usize) -> Duration {
+        self.expected_wait
+    }
+
     fn is_in_step(&self) -> bool {
         true
     }
 
     fn is_closed(&self) -> bool {
-        self.0.is_down.load(Relaxed)
+        self.state.is_down.load(Relaxed)
     }
 
     async fn closed(&self) {
@@ -100,7 +112,7 @@ impl Connection for FakeConnection {
 
 impl Drop for FakeConnection {
     fn drop(&mut self) {
-        self.0.sessions.fetch_sub(1, Relaxed);
+        self.state.sessions.fetch_sub(1, Relaxed);
     }
 }
 
@@ -224,6 +236,22 @@ async fn the_spare_connection_is_dropped_only_when_it_is_idle() {
     let successor = install_spare();
     drop_when_idle(Arc::downgrade(&all), Arc::downgrade(&replaced)).await;
     assert!(successor.upgrade().is_some());
+}
+
+#[tokio::test]
+async fn a_request_gets_the_busy_connection_that_can_send_soonest() {
+    let (server, state) = server_with_stuck_sessions(0).await;
+    let all = Connections::new(server, SharedRuntime::get().unwrap());
+    let mut loads = Vec::new();
+    for (slot, seconds) in all.slots().zip([0, 3, 2, 1, 4]) {
+        *lock(&state.expected_wait) = Duration::from_secs(seconds);
+        slot.connection.get().await.unwrap();
+        loads.push(Load::new(slot));
+    }
+    // It has the most requests, which would rule it out among connections that send immediately.
+    let soonest = &all.further[2];
+    loads.push(Load::new(soonest));
+    assert!(std::ptr::eq(all.choose(Route::Any), soonest));
 }
 
 /// In real time, because requests run on the thread of the connections.
