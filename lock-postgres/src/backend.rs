@@ -2,8 +2,9 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
-use lock_core::backend::kit::{Boxed, CredentialsSource, boxed, within};
+use lock_core::backend::kit::{Boxed, CredentialsSource, RecoveryPause, boxed, within};
 use lock_core::backend::{BackendError, SharedRuntime};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{Config, Socket};
@@ -67,7 +68,7 @@ use crate::{table, url};
 ///
 /// | Failure | Error kind | `acquire` |
 /// |---|---|---|
-/// | no connection, too many connections, a server that is starting, stopping or a standby, a full disk, a serialization failure, a row or table that another transaction has locked | `Transient`: not applied | retries |
+/// | no connection, too many connections, a server that is starting, stopping or a standby, a recovery pause, a full disk, a serialization failure, a row or table that another transaction has locked | `Transient`: not applied | retries |
 /// | no reply in time, a connection that breaks, or a session that the server terminates | `Unknown`: possibly applied | retries, and releases a grant that may exist |
 /// | wrong credentials, a certificate that is not trusted, a missing database, table or permission | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
 ///
@@ -245,15 +246,20 @@ impl PostgresBackend {
         T::TlsConnect: Send + Sync,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        Self::own(Connector::from_config(config, tls), TableName::default())
+        let connector = Connector::from_config(config, tls);
+        Self::own(connector, TableName::default(), RecoveryPause::default())
     }
 
-    pub(crate) fn own(driver: impl Driver, table: TableName) -> Result<Self, BackendError> {
+    pub(crate) fn own(
+        driver: impl Driver,
+        table: TableName,
+        pause: RecoveryPause,
+    ) -> Result<Self, BackendError> {
         let server = Server::new(driver);
         let runtime = runtime()?;
         let connections = Connections::new(server.clone(), runtime.clone());
         Ok(Self {
-            store: Store::new(connections, table),
+            store: Store::new(connections, table, pause),
             listener: Some(Listener::new(server, runtime, None)),
             wakes: true,
             survives_restart: true,
@@ -274,8 +280,23 @@ impl PostgresBackend {
     /// If the name is empty or too long.
     pub fn with_schema(mut self, schema: impl AsRef<str>) -> Result<Self, BackendError> {
         let connections = Arc::clone(&self.store.database.connections);
-        self.store = Store::new(connections, TableName::in_schema(schema.as_ref())?);
+        let table = TableName::in_schema(schema.as_ref())?;
+        self.store = Store::new(connections, table, self.store.database.recovery.setting);
         Ok(self)
+    }
+
+    /// Sets how long a promoted standby grants no new lock, because it may lack the last grants of
+    /// the old primary. The default is 30 s, and zero turns the pause off. `?recovery_pause=` in a
+    /// URL does the same, unless sqlx or your own code parses that URL.
+    ///
+    /// Choose at least your longest ttl, and the same length in all processes. The
+    /// [guide](crate::guide#the-recovery-pause) says what the pause covers.
+    #[must_use]
+    pub fn with_recovery_pause(mut self, length: Duration) -> Self {
+        let connections = Arc::clone(&self.store.database.connections);
+        let table = self.store.database.table.clone();
+        self.store = Store::new(connections, table, RecoveryPause::new(length));
+        self
     }
 
     /// Receives wake-ups over a separate connection to `url`, which must point directly to the

@@ -2,9 +2,10 @@
 
 use std::error::Error;
 use std::fmt;
+use std::time::Duration;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{Boxed, CredentialsSource, boxed};
+use lock_core::backend::kit::{Boxed, CredentialsSource, RecoveryPause, boxed};
 
 use crate::backend::PostgresBackend;
 use crate::client::Connector;
@@ -24,6 +25,7 @@ use crate::url;
 /// | Parameters | Effect |
 /// |---|---|
 /// | `schema`, `currentSchema`, `options[search_path]`, `options` | choose the table |
+/// | `recovery_pause`, such as `10s` or `0` | sets the [recovery pause](PostgresBackend::with_recovery_pause) |
 /// | `sslmode`, `sslrootcert`, `sslcert`, `sslkey`, `channel_binding`, and sqlx's names for them | configure TLS |
 /// | `passfile`, `connect_timeout`, `application_name`, `keepalives_count` and the like | as in libpq |
 /// | settings of pools and caches, such as `pgbouncer`, `pipelining` and `statement-cache-capacity` | none |
@@ -70,6 +72,7 @@ use crate::url;
 pub struct PostgresBackendBuilder {
     url: String,
     credentials: Option<CredentialsSource>,
+    recovery_pause: Option<RecoveryPause>,
 }
 
 impl PostgresBackend {
@@ -93,6 +96,7 @@ impl PostgresBackend {
         PostgresBackendBuilder {
             url: url.as_ref().to_owned(),
             credentials: None,
+            recovery_pause: None,
         }
     }
 }
@@ -131,6 +135,13 @@ impl PostgresBackendBuilder {
         self
     }
 
+    /// Sets the length of the [recovery pause](PostgresBackend::with_recovery_pause), instead of
+    /// `recovery_pause` in the URL.
+    pub const fn with_recovery_pause(mut self, length: Duration) -> Self {
+        self.recovery_pause = Some(RecoveryPause::new(length));
+        self
+    }
+
     /// Connects to the database.
     ///
     /// # Errors
@@ -161,10 +172,11 @@ impl PostgresBackendBuilder {
     pub fn connect_lazy(self) -> Result<PostgresBackend, BackendError> {
         let settings = url::parse(&self.url)?;
         let table = settings.table.clone();
+        let pause = self.recovery_pause.unwrap_or(settings.recovery_pause);
         let connector = Connector::from_url(settings, self.credentials.clone())?;
         Ok(PostgresBackend {
             credentials: self.credentials,
-            ..PostgresBackend::own(connector, table)?
+            ..PostgresBackend::own(connector, table, pause)?
         })
     }
 }

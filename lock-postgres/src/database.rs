@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::lock;
+use lock_core::backend::kit::{RecoveryPause, lock};
 
 use crate::connections::{Connections, PooledSession, Route};
 use crate::error::{Failure, code};
+use crate::recovery::{Recovery, Status};
 use crate::request::Request;
 use crate::row::Row;
 use crate::statement::{Argument, Layout, Statement, TableName, Text};
@@ -21,6 +22,7 @@ pub(crate) const WAITS: u32 = 30;
 pub(crate) struct Database {
     pub(crate) connections: Arc<Connections>,
     pub(crate) table: TableName,
+    pub(crate) recovery: Arc<Recovery>,
     state: Mutex<State>,
 }
 
@@ -34,8 +36,13 @@ struct State {
 }
 
 impl Database {
-    pub(crate) fn new(connections: Arc<Connections>, table: TableName) -> Self {
+    pub(crate) fn new(
+        connections: Arc<Connections>,
+        table: TableName,
+        pause: RecoveryPause,
+    ) -> Self {
         Self {
+            recovery: Arc::new(Recovery::new(pause, connections.server.clone(), &table)),
             connections,
             table,
             state: Mutex::default(),
@@ -103,13 +110,14 @@ impl Database {
     /// waits, other requests can use the connection.
     pub(crate) async fn run_on_row(
         &self,
+        route: Route,
         statement: &'static Statement,
         arguments: Vec<Argument>,
         waits: u32,
     ) -> Result<Vec<Row>, Failure> {
         let mut more = 1..waits;
         loop {
-            let answer = self.run(Route::Any, statement, arguments.clone()).await;
+            let answer = self.run(route, statement, arguments.clone()).await;
             if !answer.as_ref().is_err_and(Failure::is_conflict) || more.next().is_none() {
                 return answer;
             }
@@ -123,13 +131,22 @@ impl Database {
         self.connections.run(Route::Own, request).await
     }
 
+    /// Inspects the server for the recovery pause, even if the last inspection is still valid.
+    pub(crate) async fn inspect_server(&self) -> Result<Status, Failure> {
+        let recovery = Arc::clone(&self.recovery);
+        let inspect = |session: PooledSession| async move { recovery.inspect(&session).await };
+        self.connections.run(Route::Any, inspect).await
+    }
+
     /// Chooses another connection if the first one is replaced before the request is sent.
     async fn send(&self, route: Route, request: Arc<Request>) -> Result<Vec<Row>, Failure> {
         loop {
             let request = Arc::clone(&request);
+            let recovery = Arc::clone(&self.recovery);
             let send = |session: PooledSession| async move {
                 match route {
                     Route::Renewal(_) => session.renew(request).await,
+                    Route::Grant | Route::Parked => recovery.run_attempt(&session, request).await,
                     _ => session.run(request).await,
                 }
             };

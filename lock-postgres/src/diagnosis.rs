@@ -6,6 +6,7 @@ use lock_core::backend::force::{Finding, Verdict};
 use crate::connections::Route;
 use crate::database::Database;
 use crate::error::{missing_key, unexpected_answer};
+use crate::recovery::{Status, UNCOVERED_ADVICE};
 use crate::statement::{self, Layout};
 
 impl Database {
@@ -26,6 +27,7 @@ impl Database {
                         "check that the user has SELECT, INSERT, UPDATE and DELETE on the table";
                     Finding::new("rights", Verdict::Unknown, error, advice)
                 }),
+                self.diagnose_recovery().await,
             ]),
             Err(error) => findings.push(unusable_table(&error)),
         }
@@ -42,6 +44,36 @@ impl Database {
             return Err(missing_key());
         }
         Ok(layout)
+    }
+
+    async fn diagnose_recovery(&self) -> Finding {
+        let setting = self.recovery.setting;
+        if setting.is_off() {
+            return Finding::passed("recovery", "the recovery pause is turned off");
+        }
+        match self.inspect_server().await {
+            Ok(Status::Granting) => {
+                let length = setting.length();
+                let text = format!(
+                    "new locks wait for up to {length:?} after a failover; there is no pause now"
+                );
+                Finding::passed("recovery", text)
+            }
+            Ok(Status::Paused(pause)) => {
+                let error = pause.error(&self.connections.server);
+                let advice = error.advice().unwrap_or_default();
+                Finding::new("recovery", Verdict::Warning, error.summary(), advice)
+            }
+            Ok(Status::Uncovered(reason)) => {
+                let text = self.recovery.uncovered(&reason);
+                Finding::new("recovery", Verdict::Unknown, text, UNCOVERED_ADVICE)
+            }
+            Err(failure) => {
+                let error = BackendError::from(failure);
+                let advice = error.advice().unwrap_or("run the check again");
+                Finding::new("recovery", Verdict::Unknown, error.summary(), advice)
+            }
+        }
     }
 
     async fn diagnose_access(&self) -> Option<Finding> {
@@ -78,8 +110,8 @@ impl Database {
         let settings = row.text(0).filter(|it| !it.is_empty())?;
         let text =
             format!("{settings}, so a crash can lose a grant, and a lock can get a second holder");
-        let advice = "turn fsync on, and keep the table logged; to protect only a leader, \
-                      use `with_takeover_delay` or --takeover-delay";
+        let advice = "turn fsync on, and keep the table logged. The recovery pause does not cover \
+                      a crash; `with_takeover_delay` or --takeover-delay protects a leader";
         Some(Finding::new("durability", Verdict::Warning, text, advice))
     }
 

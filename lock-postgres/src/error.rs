@@ -167,6 +167,16 @@ impl ServerError {
         !self.is_fatal && code::CONFLICTS.contains(&self.code.as_str())
     }
 
+    /// Whether the server will keep rejecting the statement, although other statements may work on
+    /// the same table.
+    pub(crate) fn is_denial(&self) -> bool {
+        // An unsupported feature, a constraint, a missing permission or row-level security, a
+        // missing function, the check of a view, a function that the server's configuration rules
+        // out, and an exception from a trigger.
+        const DENIALS: [&str; 7] = ["0A", "23", "42501", "42883", "44", "55000", "P0"];
+        !self.is_fatal && DENIALS.iter().any(|start| self.code.starts_with(start))
+    }
+
     fn into_error(self) -> BackendError {
         if self.is_conflict() {
             return row_is_locked();

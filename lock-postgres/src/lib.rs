@@ -31,6 +31,7 @@
 //! | `locks/` | the lock operations, and their batches |
 //! | `listener` | waking waiters |
 //! | `table` | finding, creating, repairing, migrating and cleaning the table |
+//! | `recovery/` | the pause of new grants after the promotion of a standby |
 //! | `database` | over which connection and in which text a statement is sent |
 //! | `request` | the proof that a reply belongs to its request |
 //! | `connections/` | the connections that the store owns |
@@ -56,6 +57,7 @@ mod error;
 pub mod guide {}
 mod listener;
 mod locks;
+mod recovery;
 mod request;
 mod row;
 mod serial;

@@ -1,8 +1,8 @@
 //! A database, and how a statement runs over a connection to it.
 
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::BackendError;
@@ -47,6 +47,10 @@ pub(crate) struct Session {
     epoch: Epoch,
     /// Whether a statement was dropped since the last response.
     is_abandoned: AtomicBool,
+    /// The marker that the last inspection on this connection found: see `recovery/mod.rs`.
+    pub(crate) marker: Mutex<Option<String>>,
+    /// Held by the attempt that inspects the server.
+    pub(crate) inspecting: tokio::sync::Mutex<()>,
     server: Server,
 }
 
@@ -111,6 +115,8 @@ impl Server {
         Ok(Session {
             epoch,
             is_abandoned: AtomicBool::new(false),
+            marker: Mutex::default(),
+            inspecting: tokio::sync::Mutex::default(),
             connection: self.shared.driver.open(on_message).await?,
             server: self.clone(),
         })

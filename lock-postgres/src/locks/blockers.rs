@@ -64,7 +64,7 @@ impl Store {
     pub(super) async fn blockers(&self, key: &LockKey) -> Result<Option<Blockers>, Failure> {
         let rows = self
             .database
-            .run_on_row(&statement::BLOCKERS, vec![key.into()], 3);
+            .run_on_row(Route::Any, &statement::BLOCKERS, vec![key.into()], 3);
         let rows = rows.await?;
         let Some(first) = rows.first() else {
             return Ok(None);

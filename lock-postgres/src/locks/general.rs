@@ -8,6 +8,7 @@ use lock_core::fencing::FencingToken;
 
 use super::blockers::Blockers;
 use super::{Found, Store};
+use crate::connections::Route;
 use crate::database::WAITS;
 use crate::error::{row_is_locked, unexpected_answer};
 use crate::row::Row;
@@ -20,6 +21,7 @@ const WAITS_OF_ATTEMPT: u32 = 3;
 /// What the attempts of one statement have in common.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Group {
+    pub(super) route: Route,
     pub(super) at_most: u32,
     pub(super) channel: u32,
     /// The old and the new owner, so that each hand-over is sent alone.
@@ -86,9 +88,12 @@ impl Store {
             WAITS
         };
         for _ in 0..WAITS {
-            let rows = self
-                .database
-                .run_on_row(&statement::ATTEMPT, arguments.clone(), waits);
+            let rows = self.database.run_on_row(
+                group.route,
+                &statement::ATTEMPT,
+                arguments.clone(),
+                waits,
+            );
             match rows.await {
                 // This fails if the whole table is locked, which does not make a lock busy.
                 Err(it) if it.is_conflict() && is_exclusive => match self.inspect(key).await? {

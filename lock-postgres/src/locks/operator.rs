@@ -29,7 +29,7 @@ impl Store {
         self.database.examine().await?;
         let rows = self
             .database
-            .run_on_row(&statement::FORCE, vec![key.into()], WAITS)
+            .run_on_row(Route::Any, &statement::FORCE, vec![key.into()], WAITS)
             .await?;
         if wakes && !rows.is_empty() {
             self.wake(key).await;
@@ -57,7 +57,7 @@ impl Store {
         ];
         let rows = self
             .database
-            .run_on_row(&statement::FORCE_IF, arguments, WAITS)
+            .run_on_row(Route::Any, &statement::FORCE_IF, arguments, WAITS)
             .await?;
         let holders = |is_ended| {
             let rows = rows.iter().filter(move |row| row.is_true(4) == is_ended);

@@ -8,7 +8,7 @@ use std::{fmt, mem};
 
 use async_trait::async_trait;
 use futures_util::StreamExt as _;
-use lock_core::backend::kit::LoginTimeout;
+use lock_core::backend::kit::{LoginTimeout, RecoveryPause};
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -31,7 +31,7 @@ impl SqlxPool for PgPool {
             pool: self.clone(),
             login_timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
         };
-        PostgresBackend::own(sibling, TableName::default())
+        PostgresBackend::own(sibling, TableName::default(), RecoveryPause::default())
     }
 }
 

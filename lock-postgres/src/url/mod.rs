@@ -13,7 +13,7 @@ mod variables;
 use std::collections::BTreeMap;
 use std::error::Error as _;
 
-use lock_core::backend::kit::misplaced_password;
+use lock_core::backend::kit::{RecoveryPause, misplaced_password};
 use lock_core::backend::{BackendError, BackendErrorKind};
 use tokio_postgres::Config;
 
@@ -28,6 +28,7 @@ pub(crate) struct Settings {
     pub(crate) config: Config,
     pub(crate) security: Security,
     pub(crate) table: TableName,
+    pub(crate) recovery_pause: RecoveryPause,
     pub(crate) password_file: Option<PasswordFile>,
 }
 
@@ -177,9 +178,17 @@ impl Reader {
         Ok(Settings {
             config,
             table,
+            recovery_pause: self.recovery_pause()?,
             security: Security::read(&self)?,
             password_file: self.values.remove("passfile").map(PasswordFile),
         })
+    }
+
+    fn recovery_pause(&self) -> Result<RecoveryPause, &'static str> {
+        let pause = self.get("recovery_pause").map(str::parse).transpose();
+        pause
+            .map(Option::unwrap_or_default)
+            .map_err(|_| "`recovery_pause` must be a duration, such as 30s, or 0 for no pause")
     }
 
     /// A `search_path` with one plain name is used as the schema, because poolers drop `options`.

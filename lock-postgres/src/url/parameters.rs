@@ -31,9 +31,10 @@ pub(super) const OF_CLIENT: [&str; 16] = [
     "load_balance_hosts",
 ];
 
-const OURS: [&str; 9] = [
+const OURS: [&str; 10] = [
     "password",
     "passfile",
+    "recovery_pause",
     "schema",
     "search_path",
     "sslmode",

@@ -53,6 +53,15 @@ fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
 }
 
 #[test]
+fn the_recovery_pause_is_a_duration() {
+    let pause = |url| settings(url).recovery_pause;
+    assert_eq!(pause("postgres://db"), RecoveryPause::default());
+    assert_eq!(pause("postgres://db?recovery_pause=0"), RecoveryPause::OFF);
+    assert_eq!(pause("host=db recovery_pause=2m").length().as_secs(), 120);
+    assert!(error("postgres://db?recovery_pause=5").contains("must be a duration"));
+}
+
+#[test]
 fn each_way_to_name_a_schema_counts() {
     for query in [
         "schema=a_1",

@@ -30,6 +30,7 @@ mod migration;
 mod neighbours;
 mod parking;
 mod queue;
+mod recovery;
 mod renewals;
 mod schemas;
 mod short_statements;

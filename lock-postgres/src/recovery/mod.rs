@@ -1,0 +1,217 @@
+//! The recovery pause: a promoted standby may lack the last grants, so it grants no new lock until
+//! their holders' deadlines have passed. [`RecoveryPause`] decides, and this module gets the facts.
+//!
+//! The server's identity is its timeline, which changes with a promotion and not with a restart.
+//! Each timeline has a *marker*: a row without an owner, so all other statements see a free lock.
+//! Its `token` is the first sight of the timeline, and `ends` is one lifetime after the last use.
+//!
+//! An *inspection* (`sql/recovery.sql`) updates and reads the markers. It also *reports* the
+//! timeline that this client saw before, because the standby may lack that marker's last update.
+//!
+//! The invariant: an attempt that observes the pause is sent only over a connection that was
+//! inspected itself, and only while the last inspection of its timeline is valid and shows no
+//! pause. Each connection is inspected, because in a failover they can lead to different servers.
+
+mod reports;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use lock_core::backend::kit::{Pause, RecoveryPause, ServerHistory, boxed, lock, warn};
+use lock_core::backend::{BackendError, BackendErrorKind, Moment};
+use tokio::sync::Notify;
+
+use crate::connections::{Server, Session};
+use crate::error::{Failure, unexpected_answer};
+use crate::request::Request;
+use crate::row::Row;
+use crate::statement::{self, Argument, Layout, TableName, Text};
+
+/// How many times an inspection waits for a marker that another client is creating or reporting.
+const WAITS_FOR_MARKER: u32 = 3;
+
+/// What an operator can do about a server that is not covered.
+pub(crate) const UNCOVERED_ADVICE: &str = "let the user call pg_current_wal_lsn, pg_walfile_name, \
+    pg_control_system and pg_control_checkpoint, and write any row of the table. If a failover \
+    loses no commits, set `recovery_pause=0` instead";
+
+/// The state of the recovery pause for one table.
+pub(crate) struct Recovery {
+    pub(crate) setting: RecoveryPause,
+    server: Server,
+    text: Arc<Text>,
+    last_inspection: Mutex<Option<Inspection>>,
+    /// The time of the last grant or renewal.
+    last_use: Mutex<Option<Moment>>,
+    used: Notify,
+    has_warned: AtomicBool,
+}
+
+struct Inspection {
+    at: Moment,
+    /// The key of the marker. It is empty if the server is not covered.
+    marker: String,
+    status: Status,
+}
+
+/// The result of an inspection.
+#[derive(Clone)]
+pub(crate) enum Status {
+    Granting,
+    Paused(Pause),
+    /// The server denies the inspection, with this message. It grants locks without a pause.
+    Uncovered(Arc<str>),
+}
+
+impl Inspection {
+    fn applies_to(&self, session: &Session) -> bool {
+        lock(&session.marker).as_ref() == Some(&self.marker)
+    }
+
+    /// A pooler can keep a connection open through a failover, so each inspection expires. A holder
+    /// may have reported during a pause, so the end of a pause needs a new inspection too.
+    fn is_valid(&self, now: &Moment) -> bool {
+        let has_pause_ended =
+            matches!(&self.status, Status::Paused(pause) if pause.end.left(now).is_zero());
+        !has_pause_ended && self.at.until(now) < RecoveryPause::REFRESH_INTERVAL
+    }
+}
+
+impl Recovery {
+    pub(crate) fn new(setting: RecoveryPause, server: Server, table: &TableName) -> Self {
+        Self {
+            setting,
+            server,
+            text: Arc::new(statement::RECOVERY.text(table, Layout::Unmigrated)),
+            last_inspection: Mutex::default(),
+            last_use: Mutex::default(),
+            used: Notify::new(),
+            has_warned: AtomicBool::new(false),
+        }
+    }
+
+    /// Runs a statement that can give a lock a new holder, unless the server is paused.
+    pub(crate) async fn run_attempt(
+        &self,
+        session: &Session,
+        request: Arc<Request>,
+    ) -> Result<Vec<Row>, Failure> {
+        let status = match self.known_status(session) {
+            Some(status) => status,
+            // Boxed, because it is rare.
+            None => boxed(self.inspect_for_all(session)).await?,
+        };
+        let reason = match status {
+            Status::Granting => return session.run(request).await,
+            Status::Paused(pause) => return Err(pause.error(&self.server).into()),
+            Status::Uncovered(reason) => reason,
+        };
+        let rows = session.run(request).await;
+        match &rows {
+            Ok(_) if !self.has_warned.swap(true, Ordering::Relaxed) => {
+                warn(&format!("{}: {UNCOVERED_ADVICE}", self.uncovered(&reason)));
+            }
+            // The user may not use the table at all, so the denial says nothing about the marker.
+            Err(failure) if failure.blames_user() => *lock(&session.marker) = None,
+            _ => {}
+        }
+        rows
+    }
+
+    /// Describes a server that has denied the inspection for `reason`.
+    pub(crate) fn uncovered(&self, reason: &str) -> String {
+        format!(
+            "the recovery pause does not cover {} ({reason}), so a lock can get a second holder \
+             after a failover",
+            self.server
+        )
+    }
+
+    fn known_status(&self, session: &Session) -> Option<Status> {
+        if self.setting.is_off() {
+            return Some(Status::Granting);
+        }
+        let last = lock(&self.last_inspection);
+        let last = last.as_ref()?;
+        (last.applies_to(session) && last.is_valid(&Moment::now())).then(|| last.status.clone())
+    }
+
+    /// Concurrent attempts on one connection share an inspection.
+    async fn inspect_for_all(&self, session: &Session) -> Result<Status, Failure> {
+        let _turn = session.inspecting.lock().await;
+        match self.known_status(session) {
+            Some(status) => Ok(status),
+            None => self.inspect(session).await,
+        }
+    }
+
+    /// Inspects the server of `session`. A failure counts as not applied: no lock has changed.
+    pub(crate) async fn inspect(&self, session: &Session) -> Result<Status, Failure> {
+        let inspection = match self.send_inspection(session).await {
+            Ok(rows) => self.decide(&rows).map_err(not_applied)?,
+            Err(Failure::Refused(error)) if error.is_denial() => Inspection {
+                at: Moment::now(),
+                marker: String::new(),
+                status: Status::Uncovered(error.message.into()),
+            },
+            Err(failure) => return Err(not_applied(failure)),
+        };
+        let status = inspection.status.clone();
+        let mut last = lock(&self.last_inspection);
+        *lock(&session.marker) = Some(inspection.marker.clone());
+        *last = Some(inspection);
+        Ok(status)
+    }
+
+    async fn send_inspection(&self, session: &Session) -> Result<Vec<Row>, Failure> {
+        let mut more = 1..WAITS_FOR_MARKER;
+        loop {
+            let rows = session.run(Arc::new(self.request())).await;
+            if !rows.as_ref().is_err_and(Failure::is_conflict) || more.next().is_none() {
+                return rows;
+            }
+        }
+    }
+
+    fn request(&self) -> Request {
+        let (marker, age) = match &*lock(&self.last_inspection) {
+            Some(last) => (last.marker.clone(), last.at.elapsed()),
+            None => (String::new(), Duration::ZERO),
+        };
+        let lifetime = RecoveryPause::MARKER_LIFETIME;
+        let arguments = vec![Argument::Bytes(marker), age.into(), lifetime.into()];
+        Request::new(Arc::clone(&self.text), arguments)
+    }
+
+    fn decide(&self, rows: &[Row]) -> Result<Inspection, Failure> {
+        let row = rows.first().ok_or_else(unexpected_answer)?;
+        let age = |column| {
+            row.number(column)?;
+            Some(Duration::from_micros(row.unsigned(column)))
+        };
+        let history = ServerHistory {
+            first_seen: age(1).unwrap_or_default(),
+            previous_use: age(2),
+            restart: None,
+            promotion: age(3),
+        };
+        let at = Moment::now();
+        let pause = self.setting.decide(&history, &at);
+        Ok(Inspection {
+            at,
+            marker: row.key(0).ok_or_else(unexpected_answer)?,
+            status: pause.map_or(Status::Granting, Status::Paused),
+        })
+    }
+}
+
+/// Converts the failure of an inspection to that of its attempt, which was not sent. A conflict
+/// must not look like one on the lock's row, which would make the lock busy.
+fn not_applied(failure: Failure) -> Failure {
+    let error = BackendError::from(failure.clone());
+    if error.may_have_been_applied() || failure.is_conflict() {
+        return error.with_kind(BackendErrorKind::Transient).into();
+    }
+    failure
+}
