@@ -133,6 +133,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
         let (max_silence, park_for, patience) =
             (request.max_silence, request.park_for, request.patience);
         let wait_kind = request.wait_kind;
+        let is_repair = request.is_repair;
         self.call(move |backend| {
             backend.try_acquire(AcquireRequest {
                 key: &key,
@@ -147,6 +148,7 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
                 max_silence,
                 park_for,
                 patience,
+                is_repair,
             })
         })
         .await?
