@@ -6,7 +6,9 @@ use futures_util::future::join_all;
 use lock_core::backend::Moment;
 use lock_core::backend::force::Verdict;
 use lock_core::backend::kit::RecoveryPause;
-use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Owner, Ownership};
+use lock_core::{
+    AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, LockKey, Owner, Ownership, Place,
+};
 use lock_postgres::PostgresBackend;
 use lock_testkit::eventually;
 use lock_testkit::server::{PgBouncer, PostgresServer};
@@ -148,9 +150,16 @@ async fn a_waiter_gets_the_lock_after_the_deadline_of_its_holder() {
 #[tokio::test]
 async fn only_attempts_for_new_holders_pause() {
     let (primary, _) = server_and_client().await;
-    let [kept, file, job] = ["kept", "file", "job"].map(key);
+    let [kept, released, file, job] = ["kept", "released", "file", "job"].map(key);
     let [me, heir] = [owner(), owner()];
-    take(&client(&primary.url(), TTL), &kept, &me).await;
+    let before = client(&primary.url(), TTL);
+    take(&before, &kept, &me).await;
+    take(&before, &released, &me).await;
+    let place = Place::new("1");
+    let mut waiter = AcquireRequest::new(&released, &heir, TTL).with_place(Some(&place));
+    waiter.max_silence = TTL;
+    busy(&before, waiter).await;
+    before.force_release(&released).await.unwrap();
     let mut pair = Pair::behind(primary);
     pair.fail_over();
     let backend = client(&pair.url(), TTL);
@@ -162,16 +171,24 @@ async fn only_attempts_for_new_holders_pause() {
     let reader = shared(&file, &heir);
     let mut hand_over = request(&kept);
     hand_over.from = Some(&me);
+    waiter.park_for = Some(SECOND);
     let others = ["a", "b", "c"].map(key);
     let renewed = renew(&backend, &[&kept], &me).await;
     assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
 
     // Concurrent attempts are batched.
     let exempt = [request(&note), repair, hand_over];
-    let requests = others.iter().map(request).chain([reader]).chain(exempt);
+    let requests = others
+        .iter()
+        .map(request)
+        .chain([reader, waiter])
+        .chain(exempt);
     let pauses = join_all(requests.map(|request| pause_for(&backend, request))).await;
     let is_paused: Vec<_> = pauses.iter().map(Option::is_some).collect();
-    assert_eq!(is_paused, [true, true, true, true, false, false, false]);
+    assert_eq!(
+        is_paused,
+        [true, true, true, true, true, false, false, false]
+    );
     assert!(backend.inspect(&kept).await.unwrap().is_some());
     assert_eq!(
         backend.release(&kept, &heir).await.unwrap(),
