@@ -430,6 +430,8 @@ The checks, the stores that have them, and what they find:
   rights      All stores with a server: a permission is missing for locks, or for a feature such as
               wake-ups or `fencelock list`
   eviction    Redis: the maxmemory-policy can evict locks
+  recovery    Redis, PostgreSQL: new locks wait after a restart or a failover, or the recovery pause
+              does not cover this server
   durability  Redis, PostgreSQL, MySQL: a setting allows a crash to lose grants
   backups     MySQL: the database has other tables, so a dump of it can block renewals
   standby     PostgreSQL: a synchronous standby is not connected

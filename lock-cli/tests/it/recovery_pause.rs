@@ -57,6 +57,10 @@ fn a_long_pause_is_explained_once_and_a_limit_a_holder_or_a_signal_ends_the_wait
         assert_eq!(tool.code(), 143);
         assert_eq!(stage.read("log").matches("pause ends in").count(), 1);
     }
+    let url = format!("{}?recovery_pause=1h", stage.server.url());
+    let check = Tool::start(stage.tool(["check", "--url", &url])).output();
+    let findings = String::from_utf8_lossy(&check.stdout);
+    assert!(findings.contains("warning  recovery"), "{findings}");
     stage.server.cli(&["SET", "k", "another", "EX", "600"]);
     assert_eq!(Tool::start(run(&stage, "1h", "--try")).code(), 75);
     assert!(!stage.path("ran").exists());
