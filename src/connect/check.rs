@@ -129,6 +129,11 @@ async fn check_lock(topic: &'static str, backend: Arc<dyn LockBackend>, key: &Lo
             return Finding::new(topic, Verdict::Warning, text, IS_SLOW);
         }
         Ok(_) => return Finding::passed(topic, format!("took and released {key}")),
+        Err(error) if error.pause_left().is_some() => {
+            let text = format!("cannot test {key} during the store's recovery pause");
+            let advice = "run the check again after the pause";
+            return Finding::new(topic, Verdict::Unknown, text, advice);
+        }
         Err(error) => (error.to_string(), advice(topic, &error)),
     };
     Finding::new(topic, Verdict::Failed, text, advice)

@@ -61,6 +61,7 @@ fn a_long_pause_is_explained_once_and_a_limit_a_holder_or_a_signal_ends_the_wait
     let check = Tool::start(stage.tool(["check", "--url", &url])).output();
     let findings = String::from_utf8_lossy(&check.stdout);
     assert!(findings.contains("warning  recovery"), "{findings}");
+    assert_eq!(check.status.code(), Some(0), "{findings}");
     stage.server.cli(&["SET", "k", "another", "EX", "600"]);
     assert_eq!(Tool::start(run(&stage, "1h", "--try")).code(), 75);
     assert!(!stage.path("ran").exists());
