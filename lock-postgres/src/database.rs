@@ -131,10 +131,10 @@ impl Database {
         self.connections.run(Route::Own, request).await
     }
 
-    /// Inspects the server for the recovery pause, even if the last inspection is still valid.
+    /// Inspects the server for the recovery pause, unless the last inspection is still valid.
     pub(crate) async fn inspect_server(&self) -> Result<Status, Failure> {
         let recovery = Arc::clone(&self.recovery);
-        let inspect = |session: PooledSession| async move { recovery.inspect(&session).await };
+        let inspect = |session: PooledSession| async move { recovery.status(&session).await };
         self.connections.run(Route::Any, inspect).await
     }
 

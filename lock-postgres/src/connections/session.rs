@@ -49,7 +49,7 @@ pub(crate) struct Session {
     is_abandoned: AtomicBool,
     /// The marker that the last inspection on this connection found: see `recovery/mod.rs`.
     pub(crate) marker: Mutex<Option<String>>,
-    /// Held by the attempt that inspects the server.
+    /// Held during an inspection.
     pub(crate) inspecting: tokio::sync::Mutex<()>,
     server: Server,
 }

@@ -100,7 +100,7 @@ impl Recovery {
         let status = match self.known_status(session) {
             Some(status) => status,
             // Boxed, because it is rare.
-            None => boxed(self.inspect_for_all(session)).await?,
+            None => boxed(self.status(session)).await?,
         };
         let reason = match status {
             Status::Granting => return session.run(request).await,
@@ -137,8 +137,9 @@ impl Recovery {
         (last.applies_to(session) && last.is_valid(&Moment::now())).then(|| last.status.clone())
     }
 
-    /// Concurrent attempts on one connection share an inspection.
-    async fn inspect_for_all(&self, session: &Session) -> Result<Status, Failure> {
+    /// Inspects the server of `session`, unless its status is known. Concurrent callers share one
+    /// inspection.
+    pub(crate) async fn status(&self, session: &Session) -> Result<Status, Failure> {
         let _turn = session.inspecting.lock().await;
         match self.known_status(session) {
             Some(status) => Ok(status),
@@ -146,8 +147,8 @@ impl Recovery {
         }
     }
 
-    /// Inspects the server of `session`. A failure counts as not applied: no lock has changed.
-    pub(crate) async fn inspect(&self, session: &Session) -> Result<Status, Failure> {
+    /// A failure counts as not applied, because no lock has changed.
+    async fn inspect(&self, session: &Session) -> Result<Status, Failure> {
         let inspection = match self.send_inspection(session).await {
             Ok(rows) => self.decide(&rows).map_err(not_applied)?,
             Err(Failure::Refused(error)) if error.is_denial() => Inspection {

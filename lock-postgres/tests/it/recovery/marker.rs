@@ -47,8 +47,10 @@ async fn each_connection_costs_one_request_and_an_idle_client_sends_nothing() {
 
     proxy.cut();
     until(&server, count, "2").await;
+    // An attempt that coincides with the report can open another connection.
     round_trip(&backend).await;
-    assert_eq!(server.sql(count), "2");
+    let inspections: usize = server.sql(count).parse().unwrap();
+    assert!(inspections <= proxy.connections(), "{inspections}");
 }
 
 #[tokio::test]
