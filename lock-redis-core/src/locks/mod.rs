@@ -22,8 +22,8 @@
 //! 4. An entry of a shared lock is live while its score is later than the server's clock, which a
 //!    script reads once. The score is rounded up, and the key expires with the highest score.
 //! 5. The server keeps its data, and its clock does not jump ahead. An eviction, or a failover to a
-//!    replica that lacks the entry, ends it early: see `topology/admission.rs`, `topology/marker.rs`
-//!    and `replicas.rs`.
+//!    replica that lacks the entry, ends it early: see `topology/admission.rs`,
+//!    `topology/marker.rs` and `replicas.rs`.
 //!
 //! The tables list each statement in `lua/` that creates, removes or shortens an entry. Add any new
 //! one. The queue and the wake-ups only decide which waiter goes next, and the counter only numbers

@@ -1,4 +1,4 @@
-//! The marker of the recovery pause: its key, the request that updates it, and what the reply means.
+//! The marker of the recovery pause: its key, the request that updates it, and the reply.
 //!
 //! Each prefix has a marker on each primary. `lua/marker.lua` merges into it what a backend
 //! remembers, so one request both reports a loss and learns of the reports of others.

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::{Arc, Mutex, Weak};
 
-use lock_core::backend::kit::{AbortOnDrop, RecoveryPause, boxed, lock};
+use lock_core::backend::kit::{AbortOnDrop, RecoveryPause, boxed, current_runtime, lock};
 use lock_core::backend::{LockKey, Moment};
 
 use super::Backend;
@@ -35,7 +35,8 @@ impl<C: Client> Backend<C> {
         if self.recovery.pause.is_off() || self.is_native() {
             return;
         }
-        let Ok(reporters) = self.reporters.get(Reporters::default) else {
+        let reporters = self.reporters.get(Reporters::default);
+        let (Ok(reporters), Ok(runtime)) = (reporters, current_runtime()) else {
             return;
         };
         let now = Moment::now();
@@ -54,7 +55,7 @@ impl<C: Client> Backend<C> {
                     entry.insert(Reporter {
                         key: key.clone(),
                         last_use: now,
-                        _task: AbortOnDrop(tokio::spawn(boxed(task))),
+                        _task: AbortOnDrop(runtime.spawn(boxed(task))),
                     });
                 }
             }
