@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{RecoveryPause, lock};
+use lock_core::backend::kit::{InspectionTimer, RecoveryPause, lock};
 
 use crate::connections::{Connections, PooledSession, Route};
 use crate::error::{Failure, code};
@@ -140,13 +140,16 @@ impl Database {
 
     /// Chooses another connection if the first one is replaced before the request is sent.
     async fn send(&self, route: Route, request: Arc<Request>) -> Result<Vec<Row>, Failure> {
+        let timer = InspectionTimer::start();
         loop {
             let request = Arc::clone(&request);
             let recovery = Arc::clone(&self.recovery);
             let send = |session: PooledSession| async move {
                 match route {
                     Route::Renewal(_) => session.renew(request).await,
-                    Route::Grant | Route::Parked => recovery.run_attempt(&session, request).await,
+                    Route::Grant | Route::Parked => {
+                        recovery.run_attempt(&session, request, timer).await
+                    }
                     _ => session.run(request).await,
                 }
             };

@@ -18,18 +18,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Pause, RecoveryPause, ServerHistory, boxed, lock, warn};
+use lock_core::backend::kit::{
+    InspectionTimer, Pause, RecoveryPause, ServerHistory, boxed, lock, warn,
+};
 use lock_core::backend::{BackendError, BackendErrorKind, Moment};
 use tokio::sync::Notify;
 
 use crate::connections::{Server, Session};
+use crate::database::WAITS;
 use crate::error::{Failure, unexpected_answer};
 use crate::request::Request;
 use crate::row::Row;
 use crate::statement::{self, Argument, Layout, TableName, Text};
-
-/// How many times an inspection waits for a marker that another client is creating or reporting.
-const WAITS_FOR_MARKER: u32 = 3;
 
 /// What an operator can do about a server that is not covered.
 pub(crate) const UNCOVERED_ADVICE: &str = "let the user call pg_current_wal_lsn, pg_walfile_name, \
@@ -96,11 +96,18 @@ impl Recovery {
         &self,
         session: &Session,
         request: Arc<Request>,
+        timer: InspectionTimer,
     ) -> Result<Vec<Row>, Failure> {
         let status = match self.known_status(session) {
             Some(status) => status,
-            // Boxed, because it is rare.
-            None => boxed(self.status(session)).await?,
+            None => {
+                // Boxed, because it is rare.
+                let status = boxed(self.status(session)).await?;
+                if !matches!(status, Status::Paused(_)) {
+                    timer.check(&self.server)?;
+                }
+                status
+            }
         };
         let reason = match status {
             Status::Granting => return session.run(request).await,
@@ -166,7 +173,8 @@ impl Recovery {
     }
 
     async fn send_inspection(&self, session: &Session) -> Result<Vec<Row>, Failure> {
-        let mut more = 1..WAITS_FOR_MARKER;
+        // Like the attempt itself, it waits for a table or a row that is locked briefly.
+        let mut more = 1..WAITS;
         loop {
             let rows = session.run(Arc::new(self.request())).await;
             if !rows.as_ref().is_err_and(Failure::is_conflict) || more.next().is_none() {

@@ -75,7 +75,7 @@ pub use {
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
-    self::recovery::{Pause, RecoveryPause, ServerHistory},
+    self::recovery::{InspectionTimer, Pause, RecoveryPause, ServerHistory},
     crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},
 };

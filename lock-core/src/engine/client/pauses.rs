@@ -46,7 +46,7 @@ struct Span {
 impl Pauses {
     /// Records the pause that `error` reports, if any. Logs a new pause, unless it is brief.
     pub(super) fn record(&self, error: &BackendError) {
-        let Some(left) = error.pause_left() else {
+        let Some(left) = error.pause_left().filter(|left| !left.is_zero()) else {
             return;
         };
         let now = Moment::now();

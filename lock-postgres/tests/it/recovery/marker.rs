@@ -91,6 +91,28 @@ async fn a_locked_marker_delays_no_attempt() {
 }
 
 #[tokio::test]
+async fn an_inspection_waits_for_a_locked_table_as_often_as_an_attempt() {
+    let server = unmigrated_server();
+    server.sql("CREATE SEQUENCE tries");
+    let conflict = "IF nextval('tries') <= 10 THEN RAISE lock_not_available; END IF";
+    on_inspection(&server, conflict);
+    round_trip(&client(&server.url(), TTL)).await;
+}
+
+#[tokio::test]
+async fn a_slow_inspection_does_not_use_up_the_timeout_of_a_single_attempt() {
+    let server = unmigrated_server();
+    server.sql(
+        "CREATE FUNCTION delay() RETURNS trigger LANGUAGE plpgsql
+           AS $$ BEGIN PERFORM pg_sleep(2.6); RETURN NEW; END $$;
+         CREATE TRIGGER delaying BEFORE INSERT ON fencelock FOR EACH ROW EXECUTE FUNCTION delay()",
+    );
+    let locks = lock_core::Locks::new(client(&server.url(), TTL));
+    let lock = locks.lock("k").with_ttl(TTL).with_op_timeout(5 * SECOND);
+    assert!(lock.try_acquire().await.unwrap().is_held());
+}
+
+#[tokio::test]
 async fn clients_that_start_together_share_one_marker() {
     let server = unmigrated_server();
     let first_use = async |number: u8| {

@@ -4,6 +4,7 @@
 use futures_util::future::join_all;
 use lock_core::ForceRelease as _;
 use lock_core::backend::force::Verdict;
+use lock_testkit::tcp_proxy::TcpProxy;
 use tracing::Level;
 
 use crate::support::listing::list;
@@ -34,6 +35,19 @@ async fn a_single_attempt_on_a_new_server_gets_its_lock() {
         assert_eq!(soon("a grant", ran).await.unwrap(), 7);
     };
     tokio::join!(run(lazy, "lazy"), run(connected, "connected"));
+}
+
+#[tokio::test]
+async fn a_slow_inspection_does_not_use_up_the_timeout_of_a_single_attempt() {
+    let server = RedisServer::start();
+    is_granted_soon(&pausing_at(server.url()), &prefixed("first")).await;
+    let proxy = TcpProxy::start(server.port());
+    let url = format!("redis://127.0.0.1:{}?recovery_pause=200s", proxy.port());
+    let locks = Locks::new(connected(url).await).with_options(lasting());
+    let lock = locks.with_prefix("lock:").lock("k");
+    let lock = lock.with_op_timeout(5 * SECOND);
+    proxy.set_delay(1300 * MS);
+    assert!(lock.try_acquire().await.unwrap().is_held());
 }
 
 #[tokio::test]

@@ -23,6 +23,7 @@ use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
+pub use self::timer::InspectionTimer;
 use super::invalid_url;
 use crate::policy::DEFAULT_TTL;
 use crate::runtime::clock::{Deadline, Moment};
@@ -32,6 +33,7 @@ use crate::types::error::BackendError;
 mod simulation;
 #[cfg(test)]
 mod tests;
+mod timer;
 
 /// The setting of the recovery pause. The default is 30 s, the default ttl. Zero turns it off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
