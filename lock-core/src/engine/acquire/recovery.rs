@@ -31,14 +31,7 @@ impl Acquirer<'_> {
         let start = Moment::now();
         while let Some(left) = failure.pause_left() {
             if !is_brief(left, start.elapsed()) {
-                let Some(holder) = self.find_excluding_holder().await else {
-                    break;
-                };
-                return Err(AttemptFailure::Busy {
-                    holder,
-                    at: Moment::now(),
-                    in_this_process: false,
-                });
+                return Err(self.busy_or(failure).await);
             }
             let slept = self.sleep_unless_closed(delay_for(left)).await;
             slept.map_err(AttemptFailure::Error)?;
@@ -48,6 +41,18 @@ impl Acquirer<'_> {
             };
         }
         Err(failure)
+    }
+
+    /// The failure of a caller that gives up during a `pause`: "busy" if a read shows that it is.
+    pub(super) async fn busy_or(&self, pause: AttemptFailure) -> AttemptFailure {
+        match self.find_excluding_holder().await {
+            Some(holder) => AttemptFailure::Busy {
+                holder,
+                at: Moment::now(),
+                in_this_process: false,
+            },
+            None => pause,
+        }
     }
 
     /// Returns how long a waiter sleeps for a pause that ends in `left`, or `None` if it gives up.

@@ -18,6 +18,7 @@ use crate::engine::client::{RejectionTimer, RequestPermit, StoreClient, needs_pe
 use crate::engine::lease::{QueueHead, QueuedWaiter};
 use crate::engine::queue::{AttemptFailure, QueueCheck};
 use crate::policy::{Delays, MIN_DELAY};
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::scale;
 use crate::runtime::timer;
@@ -203,6 +204,7 @@ impl<'a> RetryLoop<'a> {
             // A recovery pause is no outage, and uses up no retry.
             self.outage.answered();
             let Some(delay) = self.acquirer.delay_during_pause(left, &self.start, latency) else {
+                let failure = boxed(self.acquirer.busy_or(failure)).await;
                 return Err(self.give_up(failure));
             };
             telemetry::waiting(self.key(), delay);

@@ -119,8 +119,8 @@ async fn a_single_attempt_is_busy_only_if_the_holders_leave_no_room() {
         (locks.lock("full").at_most(3), true),
     ] {
         let tried = lock.try_acquire().await.unwrap_err();
-        let waited = lock.with_wait(Duration::ZERO).acquire().await.unwrap_err();
-        for error in [tried, waited] {
+        let wait = async |limit| lock.clone().with_wait(limit).acquire().await.unwrap_err();
+        for error in [tried, wait(Duration::ZERO).await, wait(100 * MS).await] {
             assert_eq!(error.is_busy(), is_busy, "{error}");
             assert_eq!(error.pause_left().is_none(), is_busy, "{error}");
         }
