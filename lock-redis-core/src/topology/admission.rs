@@ -13,7 +13,7 @@ use lock_core::backend::kit::{Pause, RecoveryPause};
 
 use super::connection::Attempting;
 use super::facts::{Eviction, Facts};
-use super::marker::{Coverage, PrefixId, prune};
+use super::marker::{Coverage, MarkerId, prune};
 
 /// How long facts admit attempts. A server's settings and role can change while its connections
 /// stay open. Each inspection also refreshes the marker.
@@ -35,7 +35,7 @@ pub(crate) struct Report {
 #[derive(Default)]
 pub(super) struct Admission {
     facts: Option<(Facts, Moment)>,
-    markers: HashMap<PrefixId, (Coverage, Moment)>,
+    markers: HashMap<MarkerId, (Coverage, Moment)>,
 }
 
 #[derive(Debug, Clone)]
@@ -50,12 +50,12 @@ pub(super) enum Decision {
 }
 
 impl Admission {
-    pub(super) fn record(&mut self, prefix: Option<PrefixId>, report: &Report) {
+    pub(super) fn record(&mut self, marker: Option<MarkerId>, report: &Report) {
         let now = report.received;
         self.facts = Some((report.facts.clone(), now));
-        if let Some((prefix, coverage)) = prefix.zip(report.coverage) {
+        if let Some((marker, coverage)) = marker.zip(report.coverage) {
             prune(&mut self.markers, |(_, at)| at.until(&now) < MAX_AGE);
-            self.markers.insert(prefix, (coverage, now));
+            self.markers.insert(marker, (coverage, now));
         }
     }
 
@@ -64,19 +64,19 @@ impl Admission {
         self.markers.clear();
     }
 
-    /// Whether the marker of `prefix` was updated less than one refresh interval before `last_use`.
-    pub(super) fn has_recorded(&self, prefix: PrefixId, last_use: &Moment) -> bool {
-        let marker = self.markers.get(&prefix);
-        marker.is_some_and(|(_, at)| at.until(last_use) < MAX_AGE)
+    /// Whether `marker` was updated less than one refresh interval before `last_use`.
+    pub(super) fn has_recorded(&self, marker: MarkerId, last_use: &Moment) -> bool {
+        let recorded = self.markers.get(&marker);
+        recorded.is_some_and(|(_, at)| at.until(last_use) < MAX_AGE)
     }
 
     /// Returns `None` if the server must be inspected first.
     pub(super) fn decide(&self, attempting: Attempting<'_>, now: &Moment) -> Option<Decision> {
         let (facts, reported) = self.facts.as_ref()?;
         // A marker is never newer than the facts, because each inspection reads them.
-        let (coverage, reported) = match attempting.prefix() {
-            Some(prefix) => {
-                let (coverage, reported) = self.markers.get(&prefix)?;
+        let (coverage, reported) = match attempting.marker() {
+            Some(marker) => {
+                let (coverage, reported) = self.markers.get(&marker)?;
                 (Some(*coverage), reported)
             }
             None => (None, reported),
@@ -104,7 +104,7 @@ impl Decision {
             (Eviction::Policy(policy), ..) if !attempting.allows_eviction => {
                 Self::RefuseEviction(policy.clone())
             }
-            (_, Some(Coverage::Covered(history)), Some(recovery)) if attempting.observes_pause => {
+            (_, Some(Coverage::Covered(history)), Some(recovery)) => {
                 let pause = recovery.pause.decide(&history, reported);
                 pause.map_or(Self::Serve, Self::Pause)
             }
@@ -126,7 +126,8 @@ mod tests {
         key: None,
         recovery: None,
         marker_slot: None,
-        observes_pause: true,
+        former_slot: None,
+        is_resent: false,
         allows_eviction: false,
         is_native: false,
     };
@@ -189,7 +190,7 @@ mod tests {
             ..CONNECTING
         });
         let exempt = Attempting {
-            observes_pause: false,
+            recovery: None,
             ..paused
         };
         let nearly_over = Coverage::Covered(ServerHistory {
@@ -199,13 +200,20 @@ mod tests {
         });
         let mut admission = Admission::default();
         let report = report(Facts::default(), Some(nearly_over));
-        admission.record(paused.prefix(), &report);
+        admission.record(paused.marker(), &report);
         let decisions =
             |admission: &Admission| [paused, exempt, other].map(|a| decide(admission, a));
         assert_eq!(decisions(&admission), ["pause", "serve", "inspect"]);
+        let migrated = Attempting {
+            marker_slot: Some(10),
+            ..paused
+        };
+        assert_eq!(decide(&admission, migrated), "inspect");
         advance(Duration::from_millis(100)).await;
         assert_eq!(decisions(&admission), ["inspect", "serve", "inspect"]);
+        let marker = paused.marker().unwrap();
+        assert!(admission.has_recorded(marker, &Moment::now()));
         admission.forget_markers();
-        assert_eq!(decisions(&admission), ["inspect"; 3]);
+        assert!(!admission.has_recorded(marker, &Moment::now()));
     }
 }

@@ -340,6 +340,10 @@ impl<C: Client> ManagedConnection<C> {
             return self.send_all_once(&open, commands, attempting).await;
         }
         let commands: Vec<_> = commands.iter().map(|it| with_source(it)).collect();
+        let attempting = attempting.map(|attempting| Attempting {
+            is_resent: true,
+            ..attempting
+        });
         let replies = self.send_all_once(&open, &commands, attempting).await;
         let replies = replies.map_err(Failure::resent)?.into_iter();
         let replies = commands

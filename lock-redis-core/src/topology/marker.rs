@@ -41,9 +41,14 @@ pub(crate) enum Coverage {
 /// The marker of one prefix on one primary.
 pub(super) struct Marker {
     pub(super) key: String,
+    /// The key under which the backend has seen the server, if a migration has changed that key.
+    former_key: Option<String>,
     recovery: Recovery,
     is_in_cluster: bool,
 }
+
+/// Identifies a marker: its prefix, and in a cluster its slot.
+pub(crate) type MarkerId = (PrefixId, Option<u16>);
 
 /// Identifies a prefix, without an allocation for each attempt.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -66,8 +71,9 @@ impl Recovery {
 
 impl Coverage {
     pub(super) const NATIVE: Self = Self::NotCovered("native commands cannot update the marker");
-    pub(super) const DENIED: Self =
-        Self::NotCovered("the user needs +get, +set and access to all keys with the prefix");
+    pub(super) const DENIED: Self = Self::NotCovered(
+        "the user may not write its marker, which is under the prefix of `with_prefix` or --prefix",
+    );
     pub(super) const UNSTABLE: Self =
         Self::NotCovered("it reports another identity on each connection");
 }
@@ -75,11 +81,19 @@ impl Coverage {
 impl Marker {
     /// In a cluster, `slot` is the primary's lowest slot, which its replica has after a failover. A
     /// prefix with a hash tag keeps its marker in the slot of its locks.
-    pub(super) fn new(prefix: &str, slot: Option<u16>, recovery: &Recovery) -> Self {
+    pub(super) fn new(
+        prefix: &str,
+        [slot, former_slot]: [Option<u16>; 2],
+        recovery: &Recovery,
+    ) -> Self {
         let is_tagged = LockKey::__hash_tag(prefix).is_some();
-        let tag = slot.filter(|_| !is_tagged).map_or(0, tag_in_slot);
+        let key = |slot: Option<u16>| {
+            let tag = slot.filter(|_| !is_tagged).map_or(0, tag_in_slot);
+            format!("{prefix}{{{tag}}}:fencelock:tag:recovery")
+        };
         Self {
-            key: format!("{prefix}{{{tag}}}:fencelock:tag:recovery"),
+            key: key(slot),
+            former_key: former_slot.map(Some).map(key),
             recovery: recovery.clone(),
             is_in_cluster: slot.is_some(),
         }
@@ -94,7 +108,9 @@ impl Marker {
         let lifetime = milliseconds(RecoveryPause::MARKER_LIFETIME);
         let command = ["EVAL", &scripts::MARKER.source, "1", &self.key, &lifetime];
         let mut command = Vec::from(command.map(str::to_owned));
-        if let Some((identity, at)) = lock(&self.recovery.seen).get(&self.key) {
+        let seen = lock(&self.recovery.seen);
+        let former = || seen.get(self.former_key.as_ref()?);
+        if let Some((identity, at)) = seen.get(&self.key).or_else(former) {
             let age = milliseconds(at.elapsed());
             command.extend([identity.to_string(), identity.replid.clone(), age]);
         }
@@ -203,13 +219,31 @@ mod tests {
         let recovery = Recovery::new(RecoveryPause::OFF);
         for prefix in ["", "shop:", "a}"] {
             for wanted in [0, 1, 5461, 16383] {
-                let key = Marker::new(prefix, Some(wanted), &recovery).key;
+                let key = Marker::new(prefix, [Some(wanted), None], &recovery).key;
                 assert_eq!(slot(&key), wanted, "{key}");
                 assert!(key.starts_with(prefix) && LockKey::new(&key).is_err());
             }
         }
-        let [first, second] = [1, 2].map(|slot| Marker::new("{shop}:", Some(slot), &recovery).key);
+        let [first, second] =
+            [1, 2].map(|slot| Marker::new("{shop}:", [Some(slot), None], &recovery).key);
         assert_eq!((slot(&first), &first), (slot("shop"), &second));
+    }
+
+    #[test]
+    fn a_holder_reports_the_server_that_it_has_seen_under_a_former_slot() {
+        let recovery = Recovery::new(RecoveryPause::OFF);
+        let identity = Identity {
+            run_id: "old".to_owned(),
+            replid: "1".to_owned(),
+            replid2: "0".to_owned(),
+        };
+        Marker::new("", [Some(0), None], &recovery).remember(&identity);
+        let reports = |slots| {
+            let command = Marker::new("", slots, &recovery).command();
+            command.contains(&identity.to_string())
+        };
+        assert!(reports([Some(10), Some(0)]));
+        assert!(!reports([Some(10), None]));
     }
 
     #[test]

@@ -8,14 +8,14 @@ use lock_core::backend::{BackendError, LockKey, Moment};
 
 use super::admission::Report;
 use super::connection::Attempting;
-use super::marker::PrefixId;
+use super::marker::{MarkerId, PrefixId};
 use super::opening::open_for_request;
 use super::{Deployment, Link, Topology, slot};
 use crate::driver::Client;
 
 impl<C: Client> Deployment<C> {
     /// Identifies the marker that covers `key`.
-    pub(crate) fn marker_of(&self, key: &LockKey) -> (PrefixId, Option<u16>) {
+    pub(crate) fn marker_of(&self, key: &LockKey) -> MarkerId {
         let marker_slot = match &self.topology {
             Topology::Server(_) => None,
             Topology::Cluster(info) => info.marker_slot(slot(key.as_str())),
@@ -33,7 +33,7 @@ impl<C: Client> Deployment<C> {
         let prefix = PrefixId::of(key);
         match &*link {
             Link::Server(server) => {
-                if !server.has_recorded(prefix, last_use)
+                if !server.has_recorded((prefix, None), last_use)
                     && let Ok(open) = boxed(open_for_request(server)).await
                 {
                     drop(boxed(server.admit(&open, attempting, false)).await);
@@ -53,11 +53,17 @@ impl<C: Client> Deployment<C> {
         &self,
         attempting: Attempting<'_>,
     ) -> Vec<Result<(String, Report), BackendError>> {
-        let markers = match self.link().as_deref() {
+        let mut markers = match self.link().as_deref() {
             Ok(Link::Server(server)) => vec![(Arc::clone(server), None)],
             Ok(Link::Cluster(cluster)) => cluster.markers(),
             Err(error) => return vec![Err(error.clone())],
         };
+        // A prefix with a hash tag has all its locks on one primary.
+        let is_tagged = |key: &&LockKey| LockKey::__hash_tag(key.prefix()).is_some();
+        if let Some(key) = attempting.key.filter(is_tagged) {
+            let (_, wanted) = self.marker_of(key);
+            markers.retain(|(_, marker_slot)| *marker_slot == wanted);
+        }
         let reports = markers.into_iter().map(|(server, marker_slot)| async move {
             let attempting = Attempting {
                 marker_slot,

@@ -23,7 +23,7 @@ use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
 use crate::topology::connection::Attempting;
-use crate::topology::marker::PrefixId;
+use crate::topology::marker::MarkerId;
 
 /// Whether a test forces batches on or off. With `always`, single requests are batches too, and
 /// with `never` there are none.
@@ -63,9 +63,8 @@ enum Kind {
         ttl: Duration,
         counter_lifetime: Duration,
         /// The first key of a batch stands for all when the server is inspected.
-        prefix: Option<PrefixId>,
+        marker: Option<MarkerId>,
         pause: RecoveryPause,
-        observes_pause: bool,
         allows_eviction: bool,
     },
     Release {
@@ -116,9 +115,8 @@ impl<C: Client> Backend<C> {
         let kind = Kind::Attempt {
             ttl: request.ttl,
             counter_lifetime,
-            prefix: attempting.prefix(),
+            marker: attempting.marker(),
             pause: self.recovery.pause,
-            observes_pause: attempting.observes_pause,
             allows_eviction: attempting.allows_eviction,
         };
         self.join(pending, kind, request.key, request.owner)
@@ -180,7 +178,7 @@ impl<C: Client> Backend<C> {
         let replied = match group.kind {
             Kind::Attempt {
                 ttl,
-                observes_pause,
+                marker,
                 allows_eviction,
                 ..
             } => {
@@ -190,9 +188,8 @@ impl<C: Client> Backend<C> {
                 let ttl = milliseconds(ttl);
                 let args: Vec<_> = [&*ttl, &*counter_ttl].into_iter().chain(owners).collect();
                 let attempting = requests.first().map(|(key, _)| Attempting {
-                    observes_pause,
                     allows_eviction,
-                    ..self.attempting_at(key)
+                    ..self.attempting_at(key, marker.is_some())
                 });
                 self.try_run_as(&scripts::ACQUIRE_MANY, &keys, &args, attempting)
                     .await

@@ -96,7 +96,9 @@ impl<C: Client> Backend<C> {
             let text = "the recovery pause is turned off";
             return Some(Finding::passed("recovery", text));
         }
-        let reports = self.deployment.inspect_markers(self.attempting_at(key));
+        let reports = self
+            .deployment
+            .inspect_markers(self.attempting_at(key, true));
         let reports = reports.await.into_iter();
         worst(reports.map(|report| match report {
             Ok((server, report)) => self.diagnose_marker(&server, &report),

@@ -198,7 +198,8 @@ impl<C: Client> Backend<C> {
             key: None,
             recovery: None,
             marker_slot: None,
-            observes_pause: false,
+            former_slot: None,
+            is_resent: false,
             allows_eviction: self.allows_eviction,
             is_native: self.is_native(),
         };

@@ -15,12 +15,10 @@ use super::Backend;
 use crate::driver::Client;
 use crate::topology::Deployment;
 use crate::topology::connection::Attempting;
-use crate::topology::marker::{PrefixId, Recovery};
+use crate::topology::marker::{MarkerId, Recovery};
 
 /// The tasks of one runtime. They end when this is dropped.
 pub(super) type Reporters = Mutex<HashMap<MarkerId, Reporter>>;
-
-type MarkerId = (PrefixId, Option<u16>);
 
 pub(super) struct Reporter {
     /// The lock that was used last, which leads to the marker's server.
@@ -79,7 +77,8 @@ async fn report<C: Client>(
             key: Some(&key),
             recovery: Some(&recovery),
             marker_slot: None,
-            observes_pause: false,
+            former_slot: id.1,
+            is_resent: false,
             allows_eviction: true,
             is_native: false,
         };

@@ -81,19 +81,24 @@ impl<C: Client> Backend<C> {
         let observes_pause = request.observes_pause();
         let serves_holder = !observes_pause && !request.is_repair;
         Attempting {
-            observes_pause,
             allows_eviction: self.allows_eviction || serves_holder,
-            ..self.attempting_at(request.key)
+            ..self.attempting_at(request.key, observes_pause)
         }
     }
 
-    /// What an attempt for a new holder of `key` needs of its server.
-    pub(super) fn attempting_at<'a>(&'a self, key: &'a LockKey) -> Attempting<'a> {
+    /// What an attempt for `key` needs of its server. Without `observes_pause` it needs no marker.
+    pub(super) fn attempting_at<'a>(
+        &'a self,
+        key: &'a LockKey,
+        observes_pause: bool,
+    ) -> Attempting<'a> {
+        let needs_marker = observes_pause && !self.recovery.pause.is_off();
         Attempting {
             key: Some(key),
-            recovery: Some(&self.recovery).filter(|recovery| !recovery.pause.is_off()),
+            recovery: needs_marker.then_some(&self.recovery),
             marker_slot: None,
-            observes_pause: true,
+            former_slot: None,
+            is_resent: false,
             allows_eviction: self.allows_eviction,
             is_native: self.is_native(),
         }

@@ -77,7 +77,8 @@ impl<C: Client> Cluster<C> {
         last_use: &Moment,
     ) -> bool {
         let owner = self.slots().owner(slot).cloned();
-        owner.is_some_and(|owner| self.node(&owner).connection.has_recorded(prefix, last_use))
+        let marker = (prefix, self.info.marker_slot(slot));
+        owner.is_some_and(|owner| self.node(&owner).connection.has_recorded(marker, last_use))
     }
 
     /// Inspects the node that has `slot`. After a failure, the next call reads the slot map first.

@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared, WeakShared};
-use lock_core::backend::kit::{boxed, lock, warn};
+use lock_core::backend::kit::{InspectionTimer, boxed, lock, warn};
 use lock_core::backend::{LockKey, Moment};
+use tokio::sync::OnceCell;
 
 use super::pending::PendingReply;
 use super::probe::Probe;
@@ -18,28 +19,31 @@ use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::reply::Reply;
 use crate::topology::admission::{Admission, Decision, Report};
-use crate::topology::marker::{Coverage, PrefixId, Recovery, prune};
+use crate::topology::marker::{Coverage, MarkerId, PrefixId, Recovery, prune};
 
 /// Marks a request as an attempt, which the server must be fit to grant.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Attempting<'a> {
     /// The attempt's first lock. All its locks have one prefix. `None` while the backend connects.
     pub(crate) key: Option<&'a LockKey>,
-    /// `None` if the attempt needs no marker.
+    /// `None` if no recovery pause delays the attempt.
     pub(crate) recovery: Option<&'a Recovery>,
     /// The slot of the marker, which a cluster sets for each node that it sends the attempt to.
     pub(crate) marker_slot: Option<u16>,
-    /// Whether a recovery pause delays the attempt.
-    pub(crate) observes_pause: bool,
+    /// The slot of the marker at a holder's last use, which a migration may have changed since.
+    pub(crate) former_slot: Option<u16>,
+    /// Whether an earlier copy of the request may have been applied.
+    pub(crate) is_resent: bool,
     pub(crate) allows_eviction: bool,
     /// Whether the backend sends no scripts.
     pub(crate) is_native: bool,
 }
 
 impl Attempting<'_> {
-    /// The prefix whose marker the attempt needs.
-    pub(crate) fn prefix(&self) -> Option<PrefixId> {
-        self.recovery.and(self.key).map(PrefixId::of)
+    /// The marker that the attempt needs.
+    pub(crate) fn marker(&self) -> Option<MarkerId> {
+        let key = self.recovery.and(self.key)?;
+        Some((PrefixId::of(key), self.marker_slot))
     }
 }
 
@@ -47,9 +51,11 @@ impl Attempting<'_> {
 #[derive(Default)]
 pub(super) struct Inspection {
     admission: Mutex<Admission>,
-    /// The requests in flight, which concurrent attempts with the same prefix share. Any of them
+    /// The requests in flight, which concurrent attempts with the same marker share. Any of them
     /// can poll a request, and it is dropped with the last of them.
-    requests: Mutex<HashMap<Option<PrefixId>, WeakShared<Request>>>,
+    requests: Mutex<HashMap<Option<MarkerId>, WeakShared<Request>>>,
+    /// Whether the server reports another identity on each connection.
+    is_unstable: OnceCell<bool>,
 }
 
 type Request = BoxFuture<'static, Result<Report, Failure>>;
@@ -85,9 +91,9 @@ impl<C: Client> ManagedConnection<C> {
         }
     }
 
-    /// Whether the connection is open, and the marker of `prefix` knows of a use shortly before
-    /// `last_use`. This does no I/O. It discards a connection that has closed.
-    pub(in crate::topology) fn has_recorded(&self, prefix: PrefixId, last_use: &Moment) -> bool {
+    /// Whether the connection is open, and `marker` knows of a use shortly before `last_use`.
+    /// This does no I/O. It discards a connection that has closed.
+    pub(in crate::topology) fn has_recorded(&self, marker: MarkerId, last_use: &Moment) -> bool {
         let Some(open) = self.current() else {
             return false;
         };
@@ -95,7 +101,7 @@ impl<C: Client> ManagedConnection<C> {
             self.0.discard(&open);
             return false;
         }
-        lock(&open.inspection.admission).has_recorded(prefix, last_use)
+        lock(&open.inspection.admission).has_recorded(marker, last_use)
     }
 
     /// Makes the next attempts read their markers. A promotion can keep its connections.
@@ -111,6 +117,7 @@ impl<C: Client> ManagedConnection<C> {
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<Decision, Failure> {
+        let timer = InspectionTimer::start();
         let Report {
             facts,
             coverage,
@@ -120,6 +127,10 @@ impl<C: Client> ManagedConnection<C> {
         if let (Decision::Serve, Some(Coverage::NotCovered(reason))) = (&decision, coverage) {
             let text = not_covered(self.server(), reason);
             warn(&format!("{text}: {NOT_COVERED_ADVICE}"));
+        }
+        let may_start_again = coverage.is_some() && !attempting.is_resent;
+        if matches!(decision, Decision::Serve) && may_start_again {
+            timer.check(self.server()).map_err(Failure::paused)?;
         }
         Ok(decision)
     }
@@ -131,20 +142,20 @@ impl<C: Client> ManagedConnection<C> {
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<Report, Failure> {
-        let prefix = attempting.prefix();
+        let marker = attempting.marker();
         let new_request = || {
             let probe = Probe::new(self.server(), attempting, is_asking);
-            request(Arc::clone(open), probe, prefix)
+            request(Arc::clone(open), probe, marker)
         };
         let (request, is_own) = {
             let mut in_flight = lock(&open.inspection.requests);
-            let running = in_flight.get(&prefix).and_then(WeakShared::upgrade);
+            let running = in_flight.get(&marker).and_then(WeakShared::upgrade);
             match running.filter(|running| running.peek().is_none()) {
                 Some(running) => (running, false),
                 None => {
                     let request = new_request();
                     prune(&mut in_flight, |request| request.upgrade().is_some());
-                    in_flight.extend(request.downgrade().map(|request| (prefix, request)));
+                    in_flight.extend(request.downgrade().map(|request| (marker, request)));
                     (request, true)
                 }
             }
@@ -179,12 +190,13 @@ impl<C: Client> ManagedConnection<C> {
 fn request<C: Client>(
     open: Arc<OpenConnection<C>>,
     probe: Probe<C>,
-    prefix: Option<PrefixId>,
+    marker: Option<MarkerId>,
 ) -> Shared<Request> {
     let request = async move {
-        let report = probe.run(&open.connection).await?;
+        let is_unstable = &open.inspection.is_unstable;
+        let report = probe.run(&open.connection, is_unstable).await?;
         if probe.is_conclusive(&report) {
-            lock(&open.inspection.admission).record(prefix, &report);
+            lock(&open.inspection.admission).record(marker, &report);
         }
         Ok(report)
     };

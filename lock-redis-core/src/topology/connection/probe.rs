@@ -3,6 +3,7 @@
 
 use lock_core::backend::kit::boxed;
 use lock_core::backend::{LockKey, Moment};
+use tokio::sync::OnceCell;
 
 use super::Attempting;
 use crate::driver::{Client, Connection};
@@ -37,22 +38,27 @@ pub(crate) fn facts_command(key: Option<&str>, is_native: bool) -> Vec<&str> {
 impl<C: Client> Probe<C> {
     pub(super) fn new(server: &Server<C>, attempting: Attempting<'_>, is_asking: bool) -> Self {
         let marker = attempting.key.zip(attempting.recovery);
-        let slot = attempting.marker_slot;
+        let slots = [attempting.marker_slot, attempting.former_slot];
         Self {
             server: server.clone(),
             key: attempting.key.cloned(),
-            marker: marker.map(|(key, recovery)| Marker::new(key.prefix(), slot, recovery)),
+            marker: marker.map(|(key, recovery)| Marker::new(key.prefix(), slots, recovery)),
             is_native: attempting.is_native,
             is_asking,
         }
     }
 
-    pub(super) async fn run(&self, connection: &C::Connection) -> Result<Report, Failure> {
+    /// `is_unstable` keeps the result of the connection's only check of the server's identity.
+    pub(super) async fn run(
+        &self,
+        connection: &C::Connection,
+        is_unstable: &OnceCell<bool>,
+    ) -> Result<Report, Failure> {
         let coverage = match &self.marker {
             None => None,
             Some(_) if self.is_native => Some(Coverage::NATIVE),
             // Without `ASKING`, so that a migration never finds the marker on both nodes.
-            Some(marker) => match self.update(marker, connection).await {
+            Some(marker) => match self.update(marker, connection, is_unstable).await {
                 // The redirection is the marker's, and the attempt must follow only its own.
                 Err(failure) if failure.is_redirection() || failure.is_split() => {
                     Some(Coverage::Moving)
@@ -90,19 +96,25 @@ impl<C: Client> Probe<C> {
         }
     }
 
-    async fn update(&self, marker: &Marker, connection: &C::Connection) -> Result<Report, Failure> {
+    async fn update(
+        &self,
+        marker: &Marker,
+        connection: &C::Connection,
+        is_unstable: &OnceCell<bool>,
+    ) -> Result<Report, Failure> {
         let command = marker.command();
         let command: Vec<_> = command.iter().map(String::as_str).collect();
         let reply = connection.send(&command).await?;
         let received = Moment::now();
         let facts = Facts::from_reply(&reply).unwrap_or_default();
         let mut coverage = marker.read(&facts, &reply)?;
+        let check = || boxed(self.has_other_identity(marker, &facts));
         // Only the first client that sees an identity needs to check it.
         if let Coverage::Covered(history) = coverage
             && history.first_seen.is_zero()
             && let Some(pause) = marker.pause().decide(&history, &received)
             && pause.is_recovery
-            && boxed(self.has_other_identity(marker, &facts)).await
+            && *is_unstable.get_or_init(check).await
         {
             coverage = Coverage::UNSTABLE;
         }

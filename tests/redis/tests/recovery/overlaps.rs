@@ -217,6 +217,24 @@ async fn empty_restart_in_a_cluster(case: Case) {
     contest.judge().await;
 }
 
+/// The marker leaves with the primary's lowest slot, and the holder does not learn of that.
+async fn empty_restart_after_a_migration(case: Case) {
+    let mut cluster = RedisCluster::start();
+    let clients = case.start_both(Backend::cluster(cluster.urls())).await;
+    let slot = cluster.slot_of("lock:k");
+    let primary = cluster.master_of(slot);
+    let slots = Vec::from_iter(0..slot);
+    let lowest = slots[slots.partition_point(|slot| cluster.master_of(*slot) != primary)];
+    let other = (primary + 1) % 3;
+    let contest = clients.hold().await;
+    cluster.begin_move(lowest, other);
+    cluster.move_keys(lowest, other, 10);
+    cluster.end_move(lowest, other);
+    cluster.nodes[primary].restart_empty();
+    cluster.wait_until_up();
+    contest.judge().await;
+}
+
 /// The tests block their own thread while a server starts, so the clients need other threads.
 macro_rules! scenarios {
     ($($scenario:ident),* $(,)?) => {$(
@@ -253,4 +271,5 @@ scenarios!(
     promotion_by_sentinel,
     promotion_in_a_cluster,
     empty_restart_in_a_cluster,
+    empty_restart_after_a_migration,
 );
