@@ -150,7 +150,12 @@ pub(crate) fn parse<S: Clone>(
         }
     };
     let recovery_pause = parameters.recovery_pause.as_deref().map(str::parse);
-    let recovery_pause = recovery_pause.transpose()?;
+    let recovery_pause = recovery_pause.transpose().map_err(|_| {
+        invalid_url(
+            "`recovery_pause` must be a duration, or 0 for no pause: write \
+             redis://host?recovery_pause=30s",
+        )
+    })?;
     if parameters.password.is_some() && settings.credentials.is_some() {
         return Err(invalid_url(
             "it has a password, although a credentials callback provides one for each connection: \
