@@ -13,9 +13,9 @@ use std::error::Error;
 use std::io;
 use std::time::Duration;
 
-use fencelock::Connector;
 use fencelock::backend::{AcquireRequest, Attempt, Grant, LockBackend, LockKey, Owner, Ownership};
-use tokio::time::timeout;
+use fencelock::{BackendErrorKind, Connector};
+use tokio::time::{sleep, timeout};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
@@ -51,9 +51,14 @@ async fn main() -> Result<()> {
 }
 
 async fn acquire(backend: &dyn LockBackend, request: AcquireRequest<'_>) -> Result<Grant> {
-    let place = match backend.try_acquire(request).await? {
-        Attempt::Granted(grant) => return Ok(grant),
-        Attempt::Busy(busy) => busy.place,
+    let place = loop {
+        match backend.try_acquire(request).await {
+            Ok(Attempt::Granted(grant)) => return Ok(grant),
+            Ok(Attempt::Busy(busy)) => break busy.place,
+            // A new server waits for reports, and a backend leaves that wait to its caller.
+            Err(error) if error.kind() == BackendErrorKind::Transient => sleep(QUIET_TIME).await,
+            Err(error) => return Err(error.into()),
+        }
     };
     let mut request = request.with_place(place.as_ref());
     let wakeups = backend.wakeups().ok_or("the store has no wake-ups")?;
