@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use fencelock::{DistributedLock, LockError, LockGuard, Locks};
-use tokio::task::{AbortHandle, JoinSet};
+use fencelock::{LockError, LockGuard, Locks};
+use tokio::sync::oneshot::{self, error::TryRecvError};
 
-const SHARDS: usize = 16;
+const SHARDS: u32 = 16;
 const ROUND: Duration = Duration::from_secs(1);
 
-/// Runs `consume` in a task for each shard of this worker. Dropping the future cancels the tasks,
-/// and releases their shards.
-pub async fn work<F>(locks: &Locks, consume: impl Fn(usize) -> F)
+/// Calls `consume` in a loop for each shard of this worker. It must return after one message, or
+/// after a short wait for one. If this future is dropped, each shard finishes its message, and is
+/// then released. `Locks::stop` waits for that.
+pub async fn work<C, F>(locks: &Locks, consume: C)
 where
-    F: Future<Output = ()> + Send + 'static,
+    C: Fn(usize) -> F + Clone + Send + Sync + 'static,
+    F: Future<Output = ()> + Send,
 {
     let mut worker = Worker::default();
     loop {
@@ -27,79 +29,80 @@ where
 #[derive(Default)]
 struct Worker {
     member: Option<LockGuard>,
-    hungry: Option<LockGuard>,
-    /// Each task owns the guard of its shard, so the shard is released only when its work ends.
-    tasks: JoinSet<Result<(), LockError>>,
-    shards: Vec<AbortHandle>,
+    /// The permit for one shard more than the others have.
+    extra: Option<LockGuard>,
+    /// Dropping a sender tells the task of its shard to end after the current message.
+    shards: Vec<oneshot::Sender<()>>,
 }
 
 impl Worker {
-    async fn rebalance<F>(
-        &mut self,
-        locks: &Locks,
-        consume: impl Fn(usize) -> F,
-    ) -> Result<(), LockError>
+    async fn rebalance<C, F>(&mut self, locks: &Locks, consume: &C) -> Result<(), LockError>
     where
-        F: Future<Output = ()> + Send + 'static,
+        C: Fn(usize) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = ()> + Send,
     {
-        // Forgets the tasks that have ended, for example because their lock was lost.
-        while self.tasks.try_join_next().is_some() {}
-        self.shards.retain(|task| !task.is_finished());
+        // Forgets the tasks that have ended, because their lock was lost.
+        self.shards.retain(|task| !task.is_closed());
+        let share = self.share(locks).await? as usize;
+        self.shards.truncate(share);
 
-        let members = locks.lock("members").shared();
-        hold(&members, &mut self.member).await?;
-        let others = members.status().await?.map_or(0, |holder| holder.others);
-        let workers = (others as usize).saturating_add(1);
-        let minimum = SHARDS.div_euclid(workers);
-        let hungry = locks.lock("hungry").shared();
-        let maximum = match hungry.status().await? {
-            Some(_) => minimum,
-            None => SHARDS.div_ceil(workers),
-        };
-
-        while self.shards.len() > maximum
-            && let Some(task) = self.shards.pop()
-        {
-            task.abort();
-        }
         let shards = locks.any((0..SHARDS).map(|shard| ("shard", shard)));
-        while self.shards.len() < maximum {
+        while self.shards.len() < share {
             let guard = match shards.try_acquire().await {
                 Err(LockError::Busy { .. }) => break,
                 guard => guard?,
             };
-            let work = consume(guard.index());
-            let task = self.tasks.spawn(async move { guard.run(work).await });
+            let shard = guard.index();
+            let consume = consume.clone();
+            let (task, mut keeps_shard) = oneshot::channel();
             self.shards.push(task);
-        }
-
-        if self.shards.len() < minimum {
-            hold(&hungry, &mut self.hungry).await?;
-        } else {
-            self.hungry = None;
+            // The task continues without its future, and releases the shard when it ends.
+            drop(guard.into_guard().spawn(async move |_guard| {
+                while keeps_shard.try_recv() == Err(TryRecvError::Empty) {
+                    consume(shard).await;
+                }
+            }));
         }
         Ok(())
     }
-}
 
-/// Takes `lock`, unless `guard` still holds it.
-async fn hold(lock: &DistributedLock, guard: &mut Option<LockGuard>) -> Result<(), LockError> {
-    if !guard.as_ref().is_some_and(LockGuard::is_held) {
-        *guard = Some(lock.acquire().await?);
+    /// Returns how many shards this worker should have.
+    async fn share(&mut self, locks: &Locks) -> Result<u32, LockError> {
+        let members = locks.lock("members").shared();
+        if !self.member.as_ref().is_some_and(LockGuard::is_held) {
+            self.member = Some(members.acquire().await?);
+        }
+        let others = members.status().await?.map_or(0, |holder| holder.others);
+        let workers = others.saturating_add(1);
+
+        // The number of permits depends on the number of workers, so the name does too.
+        let left_over = SHARDS.rem_euclid(workers);
+        let extra = locks.lock(("extra", workers)).permits(left_over);
+        self.extra
+            .take_if(|permit| !permit.is_held() || permit.key() != extra.key());
+        if left_over > 0 && self.extra.is_none() {
+            match extra.try_acquire().await {
+                Err(LockError::Busy { .. }) => {}
+                permit => self.extra = Some(permit?),
+            }
+        }
+        Ok(SHARDS
+            .div_euclid(workers)
+            .saturating_add(self.extra.is_some().into()))
     }
-    Ok(())
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let store = fencelock::MemoryBackend::new();
     let worker = async |number: u32| {
-        let consume = |shard| async move {
-            println!("worker {number} takes shard {shard}");
-            std::future::pending().await
+        let locks = Locks::new(store.client());
+        let consume = move |shard| async move {
+            println!("worker {number} handles a message of shard {shard}");
+            tokio::time::sleep(Duration::from_secs(2)).await;
         };
-        work(&Locks::new(store.client()), consume).await;
+        let _ = tokio::time::timeout(Duration::from_secs(8), work(&locks, consume)).await;
+        locks.stop(Duration::from_secs(20)).await;
     };
-    let workers = async { tokio::join!(worker(1), worker(2), worker(3)) };
-    let _ = tokio::time::timeout(Duration::from_secs(5), workers).await;
+    tokio::join!(worker(1), worker(2), worker(3));
 }

@@ -1,10 +1,12 @@
 //! The example `shards`, with workers that join, stop and are cut off from the store.
 
 use std::collections::BTreeMap;
-use std::future::pending;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use fencelock::{Locks, MemoryBackend};
+use lock_testkit::{Faulty, Op};
 use tokio::runtime::Handle;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -13,6 +15,8 @@ use super::SECOND;
 
 #[path = "../../../examples/shards.rs"]
 mod example;
+
+const MESSAGE: Duration = Duration::from_millis(300);
 
 /// The worker of each shard that is being consumed.
 type Consumers = Arc<Mutex<BTreeMap<usize, usize>>>;
@@ -40,6 +44,8 @@ impl Drop for Consumer {
 struct Cluster {
     store: MemoryBackend,
     consumers: Consumers,
+    /// The messages that were begun, and have not finished.
+    unfinished: Arc<AtomicUsize>,
     workers: Vec<(MemoryBackend, JoinHandle<()>)>,
 }
 
@@ -49,6 +55,7 @@ impl Cluster {
         let mut cluster = Self {
             store: crate::store(),
             consumers: Consumers::default(),
+            unfinished: Arc::default(),
             workers: Vec::new(),
         };
         for workers in 1..=workers {
@@ -62,11 +69,15 @@ impl Cluster {
     fn add_worker(&mut self) {
         let (client, worker) = (self.store.client(), self.workers.len());
         let (locks, consumers) = (Locks::new(client.clone()), Arc::clone(&self.consumers));
+        let unfinished = Arc::clone(&self.unfinished);
         let consume = move |shard| {
+            let unfinished = Arc::clone(&unfinished);
+            unfinished.fetch_add(1, SeqCst);
             let consumers = Arc::clone(&consumers);
             async move {
                 let _consumer = Consumer::start(consumers, shard, worker);
-                pending().await
+                sleep(MESSAGE).await;
+                unfinished.fetch_sub(1, SeqCst);
             }
         };
         let task = Handle::current().spawn(async move { example::work(&locks, consume).await });
@@ -102,8 +113,35 @@ async fn each_new_worker_gets_its_share_and_then_no_shard_moves() {
 async fn a_spare_worker_takes_the_shard_of_one_that_stops() {
     let cluster = Cluster::with_workers(17).await;
     cluster.workers[cluster.assignment()[&0]].1.abort();
-    sleep(SECOND * 3).await;
+    sleep(SECOND * 4).await;
     cluster.assert_balanced(16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rolling_update_cancels_no_message() {
+    let mut cluster = Cluster::with_workers(3).await;
+    for worker in 0..3 {
+        cluster.add_worker();
+        sleep(SECOND * 5).await;
+        cluster.workers[worker].1.abort();
+        sleep(SECOND * 5).await;
+        cluster.assert_balanced(3);
+    }
+    assert_eq!(cluster.unfinished.load(SeqCst), 16);
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_workers_make_one_attempt_in_a_round() {
+    let store = Faulty::around(crate::store());
+    for _ in 0..3 {
+        let locks = Locks::new(store.clone());
+        Handle::current().spawn(async move { example::work(&locks, |_| sleep(MESSAGE)).await });
+    }
+    sleep(SECOND * 10).await;
+    let before = store.calls_of(Op::Acquire).len();
+    sleep(SECOND * 10).await;
+    // One of the three workers has the only permit.
+    assert!(store.calls_of(Op::Acquire).len() - before <= 20);
 }
 
 #[tokio::test(start_paused = true)]
