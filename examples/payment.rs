@@ -55,8 +55,7 @@ pub async fn serve(listener: TcpListener) -> std::io::Result<()> {
         .with_graceful_shutdown(stop_signal())
         .await?;
     // The server does not wait for a payment after its client has disconnected.
-    locks.drain(Duration::from_secs(20)).await;
-    locks.shutdown().await;
+    locks.stop(Duration::from_secs(20)).await;
     Ok(())
 }
 

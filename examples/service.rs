@@ -9,7 +9,7 @@ use std::{env, error::Error, process::ExitCode, time::Duration};
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
 use axum::{Router, http::StatusCode};
-use fencelock::{FencingToken, JobHandle, LockError, Locks, Per, Term};
+use fencelock::{FencingToken, LockError, Locks, Per, Term};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, signal, sync::watch};
 use tracing_subscriber::filter::LevelFilter;
@@ -71,18 +71,20 @@ pub async fn run(locks: Locks, metrics: PrometheusHandle) -> Result<(), Box<dyn 
         .with_name("report")
         .with_metric_label("report");
     let job = daily.spawn(async |guard| send_report(guard.period().name()).await);
-    // Each part returns after the signal. An error in one of them ends the other two.
-    let result = tokio::try_join!(
-        serve(&locks, metrics, stop.clone()),
-        lead(&locks, stop.clone()),
-        supervise(&job, stop.clone()),
-    );
+    let election = locks.election("outbox").with_metric_label("outbox");
+    let leader = tokio::spawn(async move { election.run(send_outbox).await });
 
-    job.stop(); // also after an error
-    locks.drain(Duration::from_secs(20)).await; // waits for the payments and a running report
-    locks.shutdown().await; // releases every lock that is still held
-    result?;
-    Ok(())
+    // The job and the election end by themselves only after an error that no retry can fix.
+    let result = tokio::select! {
+        result = serve(&locks, metrics, stop) => result,
+        Err(error) = job.ended() => Err(error.into()),
+        result = leader => result.map_err(Into::into).and_then(|ended| Ok(ended?)),
+    };
+    // Waits for the payments and a running report, resigns, and releases all locks.
+    if !locks.stop(Duration::from_secs(20)).await {
+        eprintln!("some work was cancelled, or the store did not respond");
+    }
+    result
 }
 
 async fn serve(locks: &Locks, metrics: PrometheusHandle, stop: Stop) -> Result<(), Box<dyn Error>> {
@@ -119,25 +121,6 @@ async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> StatusCode {
         Ok(()) => StatusCode::OK,
         Err(_lost) => StatusCode::INTERNAL_SERVER_ERROR,
     }
-}
-
-/// A leader's loop.
-async fn lead(locks: &Locks, stop: Stop) -> Result<(), Box<dyn Error>> {
-    let election = locks.election("outbox").with_metric_label("outbox");
-    tokio::select! {
-        result = election.run(async |term| send_outbox(term).await) => result?,
-        () = stopped(stop) => {} // drops the other future, so a leader resigns
-    }
-    Ok(())
-}
-
-/// Stops the job at the signal. A job ends by itself only if it can never run.
-async fn supervise(job: &JobHandle, stop: Stop) -> Result<(), Box<dyn Error>> {
-    tokio::select! {
-        result = job.ended() => println!("the job has ended: {:?}", result?),
-        () = stopped(stop) => job.stop(),
-    }
-    Ok(())
 }
 
 async fn stopped(mut stop: Stop) {

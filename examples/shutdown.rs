@@ -1,33 +1,40 @@
-//! Shuts down without leaving locks behind: `cargo run --example shutdown`, then press Ctrl-C.
+//! Stops without leaving locks behind: `cargo run --example shutdown`, then press Ctrl-C.
+#![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
-use fencelock::Locks;
+use std::time::Duration;
+
+use fencelock::{LockError, Locks};
 use tokio::signal;
 
-/// Works until `stop` is ready, and then releases all locks.
-pub async fn serve(locks: &Locks, work: impl Future<Output = ()>, stop: impl Future<Output = ()>) {
-    tokio::select! {
-        () = work => {}
-        () = stop => {}
+/// Imports batches until `signal` is ready, finishes the current one, and releases all locks.
+pub async fn serve(locks: &Locks, signal: impl Future<Output = ()>) {
+    tokio::spawn(import(locks.clone()));
+    signal.await;
+    if !locks.stop(Duration::from_secs(20)).await {
+        eprintln!("a batch was cancelled, or the store did not respond");
     }
-    // Waits for all releases, 5 s at most.
-    if !locks.shutdown().await {
-        eprintln!("the store did not respond: its locks expire after their ttl");
+}
+
+async fn import(locks: Locks) {
+    loop {
+        let batch = locks.run("import", async |_guard| {
+            println!("importing a batch");
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            println!("the batch is done");
+        });
+        match batch.await {
+            Ok(()) => {}
+            Err(LockError::Closed { .. }) => return,
+            Err(error) => eprintln!("{error}"),
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() {
     let locks = Locks::new(fencelock::MemoryBackend::new());
-    let work = async {
-        let import = locks.run("import", async |_guard| {
-            println!("working, until Ctrl-C or SIGTERM");
-            std::future::pending::<()>().await;
-        });
-        if let Err(error) = import.await {
-            eprintln!("{error}");
-        }
-    };
-    serve(&locks, work, stop_signal()).await;
+    serve(&locks, stop_signal()).await;
 }
 
 /// Ready after Ctrl-C or SIGTERM, which systemd and Kubernetes send.

@@ -16,7 +16,7 @@ spec:
     metadata:
       labels: {app: shop}
     spec:
-      # 15 s for open requests, 20 s for `drain`, and 10 s for a silent store.
+      # 15 s for open requests, 20 s for `stop`, and 10 s for a silent store.
       terminationGracePeriodSeconds: 45
       containers:
         - name: shop

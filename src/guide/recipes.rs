@@ -11,7 +11,7 @@
 //! 30 s.
 //!
 //! [One whole service](crate::guide::service#what-each-part-leaves-to-you) explains what `charge`
-//! must do, and why the program calls [`Locks::drain`](crate::Locks::drain).
+//! must do, and why the program calls [`Locks::stop`](crate::Locks::stop).
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/payment.rs")]
@@ -49,7 +49,7 @@
 //! # Shut down without leaving locks behind
 //!
 //! SIGTERM terminates a program without dropping its guards, so their locks stay held until their
-//! ttl expires. Handle the signal, and call [`Locks::shutdown`]. See [the end of a
+//! ttl expires. Handle the signal, and call [`Locks::stop`]. See [the end of a
 //! program](crate::guide::operations#the-end-of-a-program).
 //!
 #![doc = "```no_run"]
@@ -119,15 +119,13 @@
 //! [shared locks](crate::guide::read_write_locks) balance the shards without a coordinator:
 //!
 //! - Each worker holds the shared lock `members`. The number of its holders is the number of live
-//!   workers, and a worker keeps at most its share of the shards, rounded up.
-//! - A worker that has less than its share, rounded down, holds the shared lock `hungry`. Meanwhile
-//!   the other workers round their own shares down too. Without this rule, 16 shards on 7 workers
-//!   could stay at 3, 3, 3, 3, 3, 1 and 0.
+//!   workers, and a worker's share is the number of shards divided by that, rounded down.
+//! - The semaphore `extra` has a permit for each shard that this division leaves over. A worker
+//!   with a permit takes one more shard.
 //!
-//! A new worker gets its shards within a few rounds. The shards of a dead worker move after the
-//! ttl. In each round, a worker reads two locks, and may make an attempt for each shard.
-//!
-//! **Warning:** When a shard moves, its task is cancelled at any `.await`. Keep its progress where
+//! A new worker gets its shards within a few rounds. A shard moves between two messages, and the
+//! shards of a dead worker move after the ttl. While nothing changes, a worker sends at most two
+//! requests in each round. A lost lock cancels a message at any `.await`, so keep the progress where
 //! the next worker finds it.
 //!
 #![doc = "```no_run"]

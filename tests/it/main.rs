@@ -50,6 +50,7 @@ mod spawned;
 mod standby;
 #[cfg(unix)]
 mod stderr;
+mod stop;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod stores;
 #[cfg(all(feature = "redis", unix))]

@@ -141,19 +141,17 @@ fn a_nightly_job_that_fails_leaves_no_lock_when_its_program_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_leaves_no_lock() {
+async fn a_stop_finishes_the_batch_and_leaves_no_lock() {
     let store = MemoryBackend::new();
     let locks = Locks::new(store.clone());
     let guard = locks.lock("spawned elsewhere").acquire().await.unwrap();
-    let work = async {
-        let _guard = locks.lock("import").acquire().await;
-        pending().await
-    };
+    let start = fencelock::Moment::now();
     let stop = async {
         sleep(SECOND).await;
         assert_eq!(store.len(), 2);
     };
-    shutdown::serve(&locks, work, stop).await;
+    shutdown::serve(&locks, stop).await;
+    assert_eq!(start.elapsed().as_secs(), 3);
     assert!(store.is_empty());
     assert!(!guard.is_held());
 }

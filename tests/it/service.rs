@@ -153,7 +153,7 @@ async fn the_service_outlasts_an_outage_and_exits_if_the_store_keeps_refusing_it
     assert!(error.to_string().contains("password is wrong"), "{error}");
 }
 
-/// `drain` waits 20 s for the record of the job's success, and `shutdown` 5 s for the releases.
+/// `stop` waits 20 s for the record of the job's success, and 5 s for the releases.
 #[tokio::test(start_paused = true)]
 async fn a_store_that_falls_silent_during_the_report_delays_the_stop_by_25_s() {
     if has_run_in_a_child() {

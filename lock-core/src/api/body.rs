@@ -8,11 +8,16 @@
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use pin_project_lite::pin_project;
 
+use crate::engine::shutdown::{Call, InFlight};
 use crate::types::error::{LockError, LossReason};
+
+/// Running work, for which [`Locks::stop`](crate::Locks::stop) waits until this value is dropped.
+pub(crate) type Work = Call<Arc<InFlight>>;
 
 /// Runs `future` as long as `check` succeeds, and calls `check` before each poll. `lost` must
 /// resolve when `check` begins to fail, and not earlier.
@@ -55,6 +60,8 @@ pin_project! {
         #[pin]
         pub(crate) loss: L,
         pub(crate) held: &'a H,
+        // Keeps a graceful stop waiting until this future has its result.
+        pub(crate) work: Option<Work>,
     }
 }
 
@@ -68,16 +75,19 @@ impl<H: Held, L: Future<Output = LockError>, F: Future> Future for OwnedBody<'_,
         };
         if let Poll::Ready(lost) = this.loss.poll(context) {
             clear(this.body);
+            *this.work = None;
             return Poll::Ready(Err(lost));
         }
         match catch_unwind(AssertUnwindSafe(|| body.poll(context))) {
             Ok(Poll::Pending) => Poll::Pending,
             Ok(Poll::Ready(output)) => {
                 clear(this.body);
+                let _work = this.work.take();
                 Poll::Ready(this.held.check_held().map(|()| output))
             }
             Err(panic) => {
                 this.held.after_panic(this.body.as_mut());
+                let _work = this.work.take();
                 let _body = ClearOnDrop(this.body);
                 resume_unwind(panic)
             }

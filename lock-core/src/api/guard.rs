@@ -4,15 +4,16 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, pending, ready};
 use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::Either;
 
-use crate::api::body::{Held, OwnedBody, run_while_held};
+use crate::api::body::{Held, OwnedBody, Work, run_while_held};
 use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
 use crate::engine::lease::{Lease, NewLease};
+use crate::engine::shutdown::Call;
 use crate::policy::GuardPolicy;
 use crate::runtime::clock::Moment;
 use crate::telemetry;
@@ -58,7 +59,7 @@ use crate::types::key::LockKey;
 ///   shutdown waits up to 5 s for the store's response.
 /// - If a guard outlives the runtime, that thread renews its lock until the guard is dropped.
 ///
-/// On other stores the lock expires with its ttl. So call
+/// On other stores the lock expires with its ttl. So call [`Locks::stop`](crate::Locks::stop) or
 /// [`Locks::shutdown`](crate::Locks::shutdown) at the end of `main`.
 #[must_use = "dropping the guard releases the lock: keep it, as in `let guard = ..`. \
               `let _ = ..` drops it immediately"]
@@ -68,6 +69,8 @@ pub struct LockGuard {
     lease: Arc<Lease>,
     /// The effect of a drop; `None` once the lock was released.
     policy: Option<GuardPolicy>,
+    /// Set if the guard belongs to a body or a job: see [`begin_work`](Self::begin_work).
+    work: OnceLock<Work>,
 }
 
 impl LockGuard {
@@ -75,7 +78,11 @@ impl LockGuard {
     pub(crate) fn new(lease: NewLease) -> Self {
         let lease = lease.receive();
         let policy = Some(lease.options().guard());
-        Self { lease, policy }
+        Self {
+            lease,
+            policy,
+            work: OnceLock::new(),
+        }
     }
 
     /// Applies the policy to a [`withheld`](Self::withheld) guard, which is about to be returned to
@@ -402,22 +409,49 @@ impl LockGuard {
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
         let loss = async {
             let never = pin!(pending::<Infallible>());
-            let Err(lost) = self.run_until_lost(never).await;
+            let Err(lost) = run_while_held(never, self.lost(), || self.check()).await;
             lost
         };
         OwnedBody {
             body: Some(future),
             loss,
             held: self,
+            work: self.count_work(),
         }
     }
 
-    /// Like [`run`](Self::run), but returns the output of `future` even if the lock was lost at the
-    /// end.
+    /// Counts work under this guard, so that a graceful stop waits for it. If the stop has already
+    /// finished waiting, the lock is shut down instead, so that the work does not start.
+    pub(crate) fn count_work(&self) -> Option<Work> {
+        let work = Call::begin(Arc::clone(&self.lease.store().work));
+        if work.is_none() {
+            self.lease.shut_down();
+        }
+        work
+    }
+
+    /// Counts the guard itself as work. If the count ended with the body, a graceful stop could
+    /// shut the lock down before [`finish`](Self::finish), and finished work would count as lost.
+    pub(crate) fn begin_work(&self) {
+        if self.work.get().is_none()
+            && let Some(work) = self.count_work()
+        {
+            drop(self.work.set(work));
+        }
+    }
+
+    /// Takes the count of [`begin_work`](Self::begin_work), for a step that outlasts the guard.
+    pub(crate) fn take_work(&mut self) -> Option<Work> {
+        self.work.take()
+    }
+
+    /// Like [`run`](Self::run), for a body whose caller gives the guard up afterwards. It returns
+    /// the output of `future` even if the lock was lost at the end.
     pub(crate) fn run_until_lost<F: Future>(
         &self,
         future: Pin<&mut F>,
     ) -> impl Future<Output = Result<F::Output, LockError>> {
+        self.begin_work();
         run_while_held(future, self.lost(), move || self.check())
     }
 
@@ -425,7 +459,7 @@ impl LockGuard {
     /// lock as the policy says. Otherwise it also returns an error if the lock was lost, and with a
     /// `period` it keeps the lock until that long after the grant.
     pub(crate) async fn finish(
-        self,
+        mut self,
         failed: bool,
         period: Option<Duration>,
     ) -> Result<(), LockError> {
@@ -434,6 +468,7 @@ impl LockGuard {
             return Ok(());
         }
         self.check()?;
+        let _work = self.take_work();
         let ended = match period {
             Some(period) => self.keep_for(period).await,
             None => self.release_by_policy().await,

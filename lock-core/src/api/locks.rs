@@ -337,8 +337,9 @@ impl Locks {
             .map(LockGuard::new)
     }
 
-    /// Stops using the backend, for this `Locks` and all clones. Call it at the end of `main`, so
-    /// that no lock stays busy until its ttl expires.
+    /// Stops using the backend immediately, for this `Locks` and all clones. Call it at the end of
+    /// `main`, so that no lock stays busy until its ttl expires. A service calls
+    /// [`stop`](Self::stop) instead, which first lets running work finish.
     ///
     /// 1. New calls and current waiters get [`LockError::Closed`]. Each waiter sends one request to
     ///    leave the store's queue. The outcome of that request does not affect the return value,
@@ -351,8 +352,6 @@ impl Locks {
     ///    released. If the recording fails, or if the job's body does not reach an await point
     ///    within 0.5 s, the result is `false`. It is also `false` while the store entry that
     ///    records an earlier success has yet to be written or extended.
-    ///
-    /// To let the work of [`LockGuard::spawn`] finish, call [`drain`](Self::drain) first.
     ///
     /// Before the call, drop each lock future that you no longer poll, as after a `select!` on
     /// `&mut future`. Its request cannot finish, so the shutdown would wait for it until the
@@ -377,7 +376,7 @@ impl Locks {
         let done = pin!(async {
             let closing = CloseOnDrop(&self.context);
             // No body is polled from now on, so none can succeed after its lock was released.
-            let polls = pin!(store.job_polls.shut_down(|| {}));
+            let polls = pin!(store.job_polls.shut_down(|| store.stopping.close(|| {})));
             let have_ended = timer::timeout(JOB_POLL_LIMIT, polls).await.is_some();
             drop(closing);
             store.drained().await;

@@ -23,4 +23,5 @@ pub(crate) mod loss_handle;
 pub mod mock;
 pub(crate) mod provider;
 pub(crate) mod spawn;
+mod stop;
 pub(crate) mod ticket;

@@ -42,7 +42,7 @@ impl LockGuard {
     /// The task starts immediately. Only the loss of the lock cancels the body, at its current
     /// await point.
     ///
-    /// A [shutdown](Locks::shutdown) counts as a loss, so call [`Locks::drain`] before it.
+    /// A [shutdown](Locks::shutdown) counts as a loss, and [`Locks::stop`] waits for the body.
     ///
     /// ```
     /// # use lock_core::{FencingToken, LockError, Locks};
@@ -81,6 +81,7 @@ impl LockGuard {
         let (key, lease) = (self.key().clone(), self.lease());
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
         let counted = Call::new(Arc::clone(&lease.store().spawned));
+        self.begin_work();
         let task = runtime.spawn(async move {
             let _counted = counted;
             let output = self.run_until_lost(pin!(body.start(&self))).await?;
@@ -105,10 +106,8 @@ impl Locks {
     /// run, but never for an idle job. Stop the jobs first, or one of them can begin a run after
     /// this call.
     ///
-    /// It does not wait for a closure of `run` or `with`, so await the tasks that call those.
-    ///
-    /// New work can start meanwhile, and is waited for too. So first stop accepting requests, then
-    /// call this, and then [`shutdown`](Self::shutdown), which cancels the work that is left.
+    /// New work can start meanwhile, and is waited for too. The call does not wait for a closure of
+    /// `run` or `with`, and stops nothing. To end a service, use [`stop`](Self::stop).
     ///
     /// ```
     /// # use std::time::Duration;
@@ -117,7 +116,6 @@ impl Locks {
     /// if !locks.drain(Duration::from_secs(20)).await {
     ///     eprintln!("some work has not finished");
     /// }
-    /// locks.shutdown().await;
     /// # }
     /// ```
     ///

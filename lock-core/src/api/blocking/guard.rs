@@ -164,6 +164,12 @@ impl LockGuard {
     pub(super) fn finish(self, failed: bool) -> Result<(), LockError> {
         self.inner.driver.wait(self.guard.finish(failed, None))?
     }
+
+    /// Makes a graceful stop wait for this guard. Fails if it is too late for the work to start.
+    pub(super) fn begin_work(&self) -> Result<(), LockError> {
+        self.guard.begin_work();
+        self.check()
+    }
 }
 
 impl fmt::Debug for LockGuard {

@@ -231,6 +231,7 @@ fn call_with<T, E: From<LockError>>(
     guard: LockGuard,
     body: impl FnOnce(&LockGuard) -> Result<T, E>,
 ) -> Result<T, E> {
+    guard.begin_work()?;
     let result = body(&guard);
     guard.finish(result.is_err())?;
     result

@@ -284,7 +284,9 @@ impl Campaign {
         loop {
             let (guard, term) = match election.win().await {
                 Ok(won) => won,
-                Err(LockError::Closed { .. }) => return,
+                Err(LockError::Closed { .. }) => {
+                    return election.withdraw(take_listing(&self.0)).await;
+                }
                 Err(error) => return self.fail(&election, error),
             };
             if !self.keep_pending(guard) {

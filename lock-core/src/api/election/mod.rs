@@ -19,12 +19,15 @@ mod run;
 mod takeover;
 pub(crate) mod term;
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use self::listing::Listing;
 use self::term::Term;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
+use crate::engine::shutdown::InFlight;
 use crate::policy::{
     DEFAULT_RECHECK, GuardPolicy, LocalHandoff, MAX_TTL, MIN_DELAY, RenewalPolicy, RetryPolicy,
 };
@@ -235,6 +238,18 @@ impl Election {
 
     /// The log of this election. A lock's name can be personal data, so the metric label is the
     /// fallback.
+    /// Closed by a graceful stop, after which no term begins.
+    fn stopping(&self) -> &InFlight {
+        &self.lock.store().stopping
+    }
+
+    /// Leaves the list after a stop, and waits for the shutdown. If a standby's call returned
+    /// earlier, it could end the program while the stop is still waiting for other work.
+    async fn withdraw(&self, listing: Listing) {
+        drop(listing);
+        self.lock.store().closed().await;
+    }
+
     fn log(&self) -> ElectionLog<'_> {
         let key = Some(self.lock.key().as_str());
         let key = key.filter(|_| self.lock.options().names_key());
@@ -255,7 +270,13 @@ impl Election {
         if let Some(interval) = self.lock.options().standby_interval() {
             check_standby_interval(interval)?;
         }
-        let guard = self.lock.acquire().await?;
+        let acquired = self
+            .stopping()
+            .unless_closed(pin!(self.lock.acquire()))
+            .await;
+        let guard = acquired.ok_or_else(|| LockError::Closed {
+            key: self.lock.key().clone(),
+        })??;
         let term = Term::new(&guard).ok_or_else(|| self.unsupported())?;
         Ok((guard, term))
     }
@@ -266,7 +287,9 @@ impl Election {
             return Ok(());
         };
         self.log().takeover_started(term.token().into());
-        let waited = boxed(takeover::wait(delay, self.lock.options(), term)).await;
+        let wait = boxed(takeover::wait(delay, self.lock.options(), term));
+        let waited = self.stopping().unless_closed(wait).await;
+        let waited = waited.unwrap_or(Err(LossReason::ShutDown));
         waited.inspect_err(|reason| self.log().takeover_aborted(*reason))
     }
 

@@ -8,6 +8,7 @@ use futures_util::future::join;
 use super::Election;
 use super::listing::Listing;
 use super::term::Term;
+use crate::api::body::run_while_held;
 use crate::runtime::boxed::boxed;
 use crate::types::error::{LockError, LossReason};
 
@@ -37,7 +38,7 @@ impl Election {
     ///   [standby interval](Self::with_standby_interval).
     /// - [`LockError::Lost`] if `lead` has returned, and the resignation reveals that the
     ///   leadership was lost before. The candidate does not lead again.
-    /// - [`LockError::Closed`] after a [shutdown](crate::Locks::shutdown).
+    /// - [`LockError::Closed`] at the end of a [stop](crate::Locks::stop), or after a shutdown.
     /// - Other errors that a retry cannot fix: see
     ///   [`try_acquire`](crate::DistributedLock::try_acquire) and [`LockError::is_retryable`]. If
     ///   the store has accepted this client before, a rejection such as a wrong password is
@@ -64,7 +65,13 @@ impl Election {
         self.log().candidacy_started();
         let listing = Listing::start(self);
         loop {
-            let (guard, term) = self.win().await?;
+            let (guard, term) = match self.win().await {
+                Err(closed @ LockError::Closed { .. }) => {
+                    self.withdraw(listing).await;
+                    return Err(closed);
+                }
+                won => won?,
+            };
             if let Err(reason) = self.take_over(&term).await {
                 drop(guard);
                 self.step_back(reason).await;
@@ -72,7 +79,8 @@ impl Election {
             }
             let lead = lead.clone();
             let log = self.log().begin_term(term.token().into());
-            let ended = guard.run_until_lost(pin!(lead(term))).await;
+            // A graceful stop does not wait for this closure, which may never end.
+            let ended = run_while_held(pin!(lead(term)), guard.lost(), || guard.check()).await;
             // After a shutdown there is no next term, so the output is returned.
             let is_final = matches!(guard.lease().check(), Ok(_) | Err(LossReason::ShutDown));
             match ended {

@@ -161,6 +161,7 @@ impl Term {
             body: Some(future),
             loss,
             held: self,
+            work: None,
         }
     }
 

@@ -123,13 +123,14 @@ impl LockSetGuard {
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
         let loss = async {
             let never = pin!(pending::<Infallible>());
-            let Err(lost) = self.run_until_lost(never).await;
-            lost
+            let Err(loss) = LossWatch::new(&self.guards).run(never).await;
+            loss.into()
         };
         OwnedBody {
             body: Some(future),
             loss,
             held: self,
+            work: self.guards.first().and_then(LockGuard::count_work),
         }
     }
 
@@ -137,6 +138,9 @@ impl LockSetGuard {
         &self,
         future: Pin<&mut F>,
     ) -> Result<F::Output, LockError> {
+        if let Some(first) = self.guards.first() {
+            first.begin_work();
+        }
         Ok(LossWatch::new(&self.guards).run(future).await?)
     }
 
@@ -215,10 +219,11 @@ impl LockSetGuard {
 
     /// See [`LockGuard::finish`]. If a lock is lost, the others are not kept.
     pub(crate) async fn finish(
-        self,
+        mut self,
         failed: bool,
         period: Option<Duration>,
     ) -> Result<(), LockError> {
+        let _work = self.guards.first_mut().and_then(LockGuard::take_work);
         let held = if failed { Ok(()) } else { self.check() };
         if failed || held.is_err() {
             self.release_by_policy().await;

@@ -16,11 +16,9 @@
 //! | `pending.rs` | lets the next attempt wait for a release of the same lock |
 
 use std::fmt;
-use std::future::poll_fn;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::task::Poll;
 use std::time::Duration;
 
 use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
@@ -90,6 +88,10 @@ pub(crate) struct StoreClient {
     /// Counts the work in progress that `Locks::drain` waits for: the tasks started by
     /// `LockGuard::spawn`, and the current runs of jobs started by `OncePer::spawn`.
     pub(crate) spawned: Arc<InFlight>,
+    /// Counts the bodies and the runs of jobs that `Locks::stop` waits for.
+    pub(crate) work: Arc<InFlight>,
+    /// Closed when `Locks::stop` or a shutdown begins. It stops the jobs and the standbys.
+    pub(crate) stopping: InFlight,
     /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
     /// The number of jobs that have succeeded but may run again, because the store entry that
@@ -119,6 +121,8 @@ impl StoreClient {
             window: Window::new(),
             job_polls: Arc::default(),
             spawned: Arc::default(),
+            work: Arc::default(),
+            stopping: InFlight::default(),
             places: Arc::default(),
             unrecorded_jobs: AtomicUsize::new(0),
             #[cfg(feature = "calendar")]
@@ -250,18 +254,8 @@ impl StoreClient {
     }
 
     /// Returns the output of `future`, or `None` if a shutdown begins first.
-    pub(crate) async fn unless_closed<F: Future + Unpin>(
-        &self,
-        mut future: F,
-    ) -> Option<F::Output> {
-        let mut closed = pin!(self.closed());
-        poll_fn(|context| {
-            if closed.as_mut().poll(context).is_ready() {
-                return Poll::Ready(None);
-            }
-            Pin::new(&mut future).poll(context).map(Some)
-        })
-        .await
+    pub(crate) async fn unless_closed<F: Future + Unpin>(&self, future: F) -> Option<F::Output> {
+        self.in_flight.unless_closed(future).await
     }
 
     /// Records the result of a release in the traces and metrics.

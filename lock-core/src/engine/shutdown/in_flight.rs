@@ -69,6 +69,20 @@ impl InFlight {
         release_scheduled();
     }
 
+    /// Waits for a moment at which no call is in flight, and closes in that same step. So each
+    /// call of [`Call::begin`] has either ended by then, or is rejected.
+    pub(crate) async fn close_when_idle(&self) {
+        let close_if_idle = |state| (state < CALL).then_some(state | CLOSED);
+        while self
+            .state
+            .fetch_update(SeqCst, SeqCst, close_if_idle)
+            .is_err()
+        {
+            self.idle().await;
+        }
+        self.close(|| {});
+    }
+
     /// Rejects new attempts, runs `release_scheduled` to release the held leases, and waits until
     /// no call is in flight.
     pub(crate) async fn shut_down(&self, release_scheduled: impl FnOnce()) {

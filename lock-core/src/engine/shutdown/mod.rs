@@ -25,6 +25,10 @@
 //! The tests in `model.rs` check the functions in the table with loom. They fail if two steps of a
 //! function are swapped.
 
+use std::future::poll_fn;
+use std::pin::{Pin, pin};
+use std::task::Poll;
+
 // `in_flight.rs` imports `AtomicUsize` and `Notify` from its parent module, so that `model.rs` can
 // compile the same file with replacements that work under loom.
 use std::sync::atomic::AtomicUsize;
@@ -37,3 +41,20 @@ mod in_flight;
 mod model;
 
 pub(crate) use in_flight::{Call, InFlight};
+
+impl InFlight {
+    /// Returns the output of `future`, or `None` if this counter is closed first.
+    pub(crate) async fn unless_closed<F: Future + Unpin>(
+        &self,
+        mut future: F,
+    ) -> Option<F::Output> {
+        let mut closed = pin!(self.closed());
+        poll_fn(|context| {
+            if closed.as_mut().poll(context).is_ready() {
+                return Poll::Ready(None);
+            }
+            Pin::new(&mut future).poll(context).map(Some)
+        })
+        .await
+    }
+}

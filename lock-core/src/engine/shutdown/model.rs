@@ -138,3 +138,22 @@ fn a_shutdown_beside_a_handoff_leaves_no_entry() {
 fn a_shutdown_wakes_a_task_that_waits_for_it() {
     check(false, |process| block_on(process.in_flight.closed()));
 }
+
+#[test]
+fn no_call_is_in_flight_after_closing_when_idle() {
+    loom::model(|| {
+        let process = Arc::new(Process {
+            in_flight: InFlight::default(),
+            is_scheduled: Mutex::new(false),
+            has_entry: Mutex::new(false),
+        });
+        let shared = Arc::clone(&process);
+        let call = thread::spawn(move || {
+            if let Some(_call) = Call::begin(&*shared) {
+                assert!(!shared.in_flight.is_closed());
+            }
+        });
+        block_on(process.in_flight.close_when_idle());
+        call.join().unwrap();
+    });
+}

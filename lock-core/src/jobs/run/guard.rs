@@ -74,8 +74,9 @@ impl PeriodGuard {
     }
 
     /// Waits until the job is being stopped, and returns [`LockError::Stopped`] for the body to
-    /// return. The signal comes from [`JobHandle::stop`](crate::JobHandle::stop), or from the
-    /// `stop` of [`repeat`](crate::OncePer::repeat). The lock stays held until the body ends.
+    /// return. The signal comes from [`Locks::stop`](crate::Locks::stop), from
+    /// [`JobHandle::stop`](crate::JobHandle::stop), or from the `stop` of
+    /// [`repeat`](crate::OncePer::repeat). The lock stays held until the body ends.
     ///
     /// A body that has seen the signal is [cancelled](JobFailure::Cancelled), even if it returns
     /// `Ok`. Its [start](crate::OncePer::with_max_starts) is not counted, and another replica can
@@ -83,8 +84,9 @@ impl PeriodGuard {
     /// a body that finishes its work despite a stop must not look at the signal. An explicit call
     /// of [`done`](Self::done) always records a success.
     ///
-    /// A [shutdown](crate::Locks::shutdown) also sends the signal, even to the guard of a single
-    /// call. However, a shutdown releases the lock and drops the body without waiting for it.
+    /// `Locks::stop` sends the signal to the guard of a single call too. So does a
+    /// [shutdown](crate::Locks::shutdown), which releases the lock and drops the body without
+    /// waiting for it.
     ///
     /// # Cancel safety
     ///
@@ -104,8 +106,8 @@ impl PeriodGuard {
     /// # }
     /// ```
     pub async fn stopped(&self) -> LockError {
-        let shutdown = self.run.lock.store().job_polls.closed();
-        select(pin!(self.stop.sent()), pin!(shutdown)).await;
+        let stopping = self.run.lock.store().stopping.closed();
+        select(pin!(self.stop.sent()), pin!(stopping)).await;
         self.report_stop()
     }
 
@@ -130,7 +132,7 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub fn check_stop(&self) -> Result<(), LockError> {
-        if self.stop.is_sent() || self.run.lock.store().job_polls.is_closed() {
+        if self.stop.is_sent() || self.run.lock.store().stopping.is_closed() {
             return Err(self.report_stop());
         }
         Ok(())
@@ -209,7 +211,11 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub async fn failed(self) {
-        self.failed_with(JobFailure::Error).await;
+        let cause = match self.stop.was_seen() {
+            true => JobFailure::Cancelled,
+            false => JobFailure::Error,
+        };
+        self.failed_with(cause).await;
     }
 
     /// Like [`failed`](Self::failed), with a cause for the job's
@@ -308,7 +314,6 @@ impl PeriodGuard {
             completed = completed.and_then(|()| self.check_stop());
         }
         if has_failed || completed.is_err() {
-            // A single call is only stopped by a shutdown, which is recorded as a cancellation.
             self.failed().await;
             return if has_failed { Ok(()) } else { completed };
         }

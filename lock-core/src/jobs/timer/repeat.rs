@@ -11,7 +11,7 @@ use crate::types::error::LockError;
 
 impl OncePer {
     /// Like [`spawn`](Self::spawn), but runs the job in the caller's task, until `stop` resolves or
-    /// the [`Locks`](crate::Locks) are shut down. So `body` may borrow and change variables.
+    /// the [`Locks`](crate::Locks) are stopped. So `body` may borrow and change variables.
     ///
     /// When `stop` resolves, the call stops waiting immediately, but lets a running body finish. It
     /// then waits up to 5 s for the success to be recorded, after which the write continues in the

@@ -96,11 +96,11 @@ impl Repeater {
         }))
     }
 
-    /// Resolves with `stop` or with a shutdown, and can be awaited again after that.
+    /// Resolves with `stop`, `Locks::stop` or a shutdown, and can be awaited again after that.
     pub(super) fn or_shutdown<S: Future>(&self, stop: S) -> impl Future<Output = ()> + use<S> {
         let store = Arc::clone(&self.job.lock.context.store);
         maybe_done(async move {
-            select(pin!(stop), pin!(store.closed())).await;
+            select(pin!(stop), pin!(store.stopping.closed())).await;
         })
     }
 

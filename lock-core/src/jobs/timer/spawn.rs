@@ -24,10 +24,9 @@ use crate::types::error::LockError;
 /// # #[fixtures::example(memory)]
 /// # async fn main(locks: lock_core::Locks) {
 /// # let daily = locks.lock("report").once_per(lock_core::Per::Day);
-/// # let job = daily.spawn(async |_guard| Ok::<_, lock_core::LockError>(()));
-/// job.stop();
-/// locks.drain(Duration::from_secs(20)).await; // waits for a running body and its record
-/// locks.shutdown().await;
+/// let job = daily.spawn(async |_guard| Ok::<_, lock_core::LockError>(()));
+/// assert!(!job.has_ended()); // for a liveness check
+/// locks.stop(Duration::from_secs(20)).await; // stops all jobs, and waits for a running body
 /// # }
 /// ```
 #[derive(Debug, Clone)]
@@ -49,7 +48,7 @@ struct State {
 pub enum JobEnd {
     /// [`JobHandle::stop`] was called.
     Stopped,
-    /// The [`Locks`](crate::Locks) were shut down.
+    /// The [`Locks`](crate::Locks) were stopped or shut down.
     ShutDown,
     /// The runtime shut down and dropped the job's task.
     Cancelled,
@@ -83,7 +82,7 @@ impl BodyError<Self> for Box<dyn Error> {
 impl OncePer {
     /// Runs `body` once per period across all machines, in a task of the current runtime. Call it
     /// on each replica of a service. The job repeats until it is [stopped](JobHandle::stop), or the
-    /// [`Locks`](crate::Locks) are shut down.
+    /// [`Locks`](crate::Locks) are [stopped](crate::Locks::stop) or shut down.
     ///
     /// | When | The job |
     /// |---|---|
