@@ -1,17 +1,11 @@
 //! Hedged logins. A slow login may be due to high latency, or may hang. So it keeps running, and
-//! another one starts concurrently, unless the server is known to be congested.
+//! another one starts concurrently.
 
 use std::future::{pending, poll_fn};
 use std::task::Poll;
 use std::time::Duration;
 
 use crate::runtime::timer;
-
-tokio::task_local! {
-    /// Returns whether further attempts may start. It is a task-local, because a store can hedge
-    /// anywhere below its `connect`, for example only after it has found the primary.
-    static CONDITION: Box<dyn Fn() -> bool + Send + Sync>;
-}
 
 /// When further attempts start.
 #[derive(Clone, Copy)]
@@ -24,13 +18,6 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    pub(super) const fn steady(interval: Duration) -> Self {
-        Self {
-            interval,
-            extra_after: None,
-        }
-    }
-
     /// The two delays into which the extra attempt splits the first interval.
     fn early_delays(self) -> impl Iterator<Item = Duration> {
         let split = move |extra| [extra, self.interval.saturating_sub(extra)];
@@ -38,23 +25,8 @@ impl Pace {
     }
 }
 
-/// Runs `opening`. Inside it, [`hedged`] runs only its first attempt while `condition` is false.
-pub(super) fn with_hedging_condition<F: Future>(
-    condition: impl Fn() -> bool + Send + Sync + 'static,
-    opening: F,
-) -> impl Future<Output = F::Output> {
-    CONDITION.scope(Box::new(condition), opening)
-}
-
-/// Whether the condition of the current task allows further attempts. Without a condition, it does.
-pub(super) fn may_hedge() -> bool {
-    CONDITION.try_with(|condition| condition()).unwrap_or(true)
-}
-
 /// Calls `attempt`, and again after each delay of `pause`, up to `max_attempts` times. Returns the
-/// first success. Each attempt needs its own timeout. Inside
-/// [`Connect::connect`](super::Connect::connect), only the first attempt runs while the server's
-/// replies are slow.
+/// first success. Each attempt needs its own timeout.
 ///
 /// # Errors
 ///
@@ -69,24 +41,23 @@ pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
     max_attempts: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    let pace = Pace::steady(pause);
-    hedge(may_hedge, pace, max_attempts, WhenFull::Wait, attempt).await
+    let pace = Pace {
+        interval: pause,
+        extra_after: None,
+    };
+    hedge(|| true, pace, max_attempts, WhenFull::Wait, attempt).await
 }
 
 /// Keeps starting attempts at `pace` until one succeeds or the first one fails, with at most
-/// `at_once` running concurrently. Only the first attempt runs while `may_hedge` is false.
+/// `at_once` running concurrently, which must be at least 2. The oldest of the later attempts is
+/// dropped to make room. Only the first attempt runs while `may_hedge` is false.
 pub(super) async fn hedge_while<T, E, F: Future<Output = Result<T, E>>>(
     may_hedge: impl Fn() -> bool,
     pace: Pace,
     at_once: usize,
     attempt: impl Fn() -> F,
 ) -> Result<T, E> {
-    let when_full = if at_once > 1 {
-        WhenFull::Replace
-    } else {
-        WhenFull::Wait
-    };
-    hedge(may_hedge, pace, at_once, when_full, attempt).await
+    hedge(may_hedge, pace, at_once, WhenFull::Replace, attempt).await
 }
 
 /// What happens after a delay if no further attempt may run.
@@ -139,6 +110,8 @@ async fn hedge<T, E, F: Future<Output = Result<T, E>>>(
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
     use crate::runtime::clock::Moment;
 
@@ -160,5 +133,23 @@ mod tests {
             let result = hedged(Duration::from_secs(2), 4, login).await;
             assert_eq!((result, start.elapsed().as_secs()), expected);
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn logins_keep_starting_while_the_first_one_hangs() {
+        let (start, running) = (Moment::now(), &Arc::new(()));
+        let login = || async move {
+            let running = Arc::clone(running);
+            assert!(Arc::strong_count(&running) <= 1 + 3);
+            let is_up = start.elapsed().as_secs() >= 40;
+            timer::sleep(Duration::from_secs(if is_up { 1 } else { 60 })).await;
+            is_up.then_some(()).ok_or(())
+        };
+        let pace = Pace {
+            interval: Duration::from_secs(2),
+            extra_after: None,
+        };
+        let result = hedge_while(|| true, pace, 3, login).await;
+        assert_eq!((result, start.elapsed().as_secs()), (Ok(()), 41));
     }
 }

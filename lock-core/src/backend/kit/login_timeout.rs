@@ -28,7 +28,7 @@ const STEP: f64 = 0.2;
 /// | succeeded | 1.5 times its duration, and at least the first limit |
 ///
 /// A higher limit also lets a hung login run for longer. So start further logins concurrently, with
-/// [`Connect::hedge_after`](super::Connect::hedge_after) or [`keep_hedging`](super::keep_hedging).
+/// [`Connect::hedge_after`](super::Connect::hedge_after).
 #[derive(Debug, Clone)]
 pub struct LoginTimeout {
     first: Duration,

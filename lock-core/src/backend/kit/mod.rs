@@ -25,7 +25,6 @@ mod addresses;
 mod backoff;
 mod batches;
 mod combiner;
-mod compat;
 mod credentials;
 mod files;
 mod hedging;
@@ -48,8 +47,6 @@ mod warnings;
 
 pub use self::addresses::first_to_answer;
 pub use self::backoff::Backoff;
-#[doc(hidden)]
-pub use self::compat::{Congestion, Silence, keep_hedging};
 pub use self::credentials::CredentialsSource;
 pub use self::files::read_credentials_file;
 pub use self::jobs::JobKeys;
@@ -66,7 +63,7 @@ pub use self::warnings::{__warn_recurring, warn};
 pub use crate::types::quoted::Quoted;
 
 // The stores of this repository tune their connections with these parts. A new store needs none of
-// them, so the documentation leaves them out. Released programs use them, so they stay public.
+// them, so the documentation leaves them out.
 #[doc(hidden)]
 pub use {
     self::batches::{Batches, PendingRequest},

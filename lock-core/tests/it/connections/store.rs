@@ -5,9 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{
-    Congestion, Connect, LoginPauses, LoginTimeout, Logins, Reconnecting, keep_hedging,
-};
+use lock_core::backend::kit::{Connect, LoginPauses, LoginTimeout, Logins, Reconnecting};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Busy, Capabilities, Grant, Holder, LockBackend, LockKey,
     Moment, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -26,8 +24,6 @@ pub(super) enum Design {
     Oracle,
     /// Uses the kit as `lock-postgres` and `lock-redis-core` do.
     Current,
-    /// Uses only the methods of version 0.1.3, and hedges by itself in the shape of Redis.
-    Released,
 }
 
 #[derive(Clone)]
@@ -37,7 +33,6 @@ struct Dialer {
     in_flight: Arc<InFlight>,
     logins: Arc<Logins>,
     redis_limit: LoginTimeout,
-    congestion: Congestion,
 }
 
 impl Dialer {
@@ -80,12 +75,8 @@ impl Connect for Dialer {
                 }
                 sleep(secs(world.schedule.ttl / 300.0)).await;
             },
-            (_, Shape::Postgres) => self.logins.run(self, |_| login()).await,
+            (Design::Current, Shape::Postgres) => self.logins.run(self, |_| login()).await,
             (Design::Current, Shape::Redis) => self.redis_limit.run(login(), |_| not_sent()).await,
-            (Design::Released, Shape::Redis) => {
-                let logins = keep_hedging(secs(1.0), 10, login);
-                self.redis_limit.run(logins, |_| not_sent()).await
-            }
         }
     }
 
@@ -101,14 +92,10 @@ impl Connect for Dialer {
 
     fn hedge_after(&self) -> Option<Duration> {
         match (self.design, self.world.schedule.shape) {
-            (Design::Oracle, _) | (Design::Released, Shape::Redis) => None,
-            (_, Shape::Postgres) => Some(Logins::PACE),
+            (Design::Oracle, _) => None,
+            (Design::Current, Shape::Postgres) => Some(Logins::PACE),
             (Design::Current, Shape::Redis) => Some(secs(1.0)),
         }
-    }
-
-    fn congestion(&self) -> Congestion {
-        self.congestion.clone()
     }
 }
 
@@ -131,7 +118,6 @@ impl Store {
             in_flight: Arc::default(),
             logins: Arc::new(Logins::new(LoginPauses::default(), None)),
             redis_limit: LoginTimeout::growing(secs(10.0)),
-            congestion: Congestion::default(),
         };
         let connection = |_| Reconnecting::new(dialer.clone());
         let store = Self {
@@ -167,7 +153,7 @@ impl Store {
                     reply = open.send(request.clone()) => break reply,
                 }
             },
-            _ => send_over(connection, request).await?,
+            Design::Current => send_over(connection, request).await?,
         };
         reply.map_err(|failure| match failure {
             Failure::ReadOnly => BackendError::transient("read only"),
@@ -185,16 +171,13 @@ async fn send_over(
     let open = connection.get_within(dialer.connection_wait()).await?;
     let open = open.ok_or_else(not_sent)?;
     let pending = connection.pending_reply(&open, Moment::now());
-    let reply = match dialer.design {
-        Design::Current => pending.unless_replaced(open.send(request)).await?,
-        _ => open.send(request).await,
-    };
+    let reply = pending.unless_replaced(open.send(request)).await?;
     if matches!(reply, Err(Failure::Closed | Failure::ReadOnly)) {
         connection.discard(&open);
     }
     match reply {
         Err(Failure::Unknown) => pending.fail(),
-        Err(Failure::Denied) if dialer.design == Design::Current => pending.deny(),
+        Err(Failure::Denied) => pending.deny(),
         _ => pending.finish(),
     }
     Ok(reply)

@@ -13,9 +13,8 @@ use tokio::sync::{Notify, watch};
 
 use self::health::Health;
 pub use self::pending::PendingReply;
-use super::compat::with_congestion;
 use super::hedging::{Pace, hedge_while};
-use super::{Congestion, current_runtime, lock};
+use super::{current_runtime, lock};
 use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::{CallContext, Caller};
 use crate::runtime::clock::Moment;
@@ -57,12 +56,6 @@ pub trait Connect: Display + Send + Sync + 'static {
     fn hedge_after(&self) -> Option<Duration> {
         None
     }
-
-    /// Where slow replies are recorded, for a store that hedges inside `connect`.
-    #[doc(hidden)]
-    fn congestion(&self) -> Congestion {
-        Congestion::default()
-    }
 }
 
 /// A connection that is opened once for all callers, and replaced when it is closed, unresponsive
@@ -99,7 +92,6 @@ struct Shared<C: Connect> {
     connector: C,
     /// `None` for the runtime of the caller.
     runtime: Option<SharedRuntime>,
-    congestion: Congestion,
     /// Notified when an unresponsive connection is replaced.
     replaced: Notify,
     state: Mutex<State<C::Connection>>,
@@ -145,7 +137,6 @@ impl<C: Connect> Reconnecting<C> {
 
     fn with_runtime(connector: C, runtime: Option<SharedRuntime>) -> Self {
         Self(Arc::new(Shared {
-            congestion: connector.congestion(),
             connector,
             runtime,
             replaced: Notify::new(),
@@ -321,8 +312,7 @@ impl<C: Connect> Shared<C> {
     async fn open(&self, pace: Option<Pace>) -> Result<Arc<Open<C::Connection>>, BackendError> {
         let login = || async {
             let start = Moment::now();
-            let connection =
-                with_congestion(self.congestion.clone(), boxed(self.connector.connect())).await;
+            let connection = boxed(self.connector.connect()).await;
             connection.map(|connection| (connection, start.elapsed()))
         };
         let is_needed = || self.healthy(&lock(&self.state)).is_none();

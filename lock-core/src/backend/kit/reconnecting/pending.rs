@@ -64,7 +64,6 @@ impl<C: Connect> PendingReply<'_, C> {
             .filter(|_| shared.connector.is_usable(self.open))
         {
             state.health.replied(self.sent, now);
-            shared.congestion.note_reply(self.sent.until(&now));
         }
         self.ignore();
     }

@@ -1,7 +1,6 @@
 //! A server that serves one message at a time, including those of a login.
 
 use super::*;
-use crate::backend::kit::keep_hedging;
 
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(9);
 const SERVICE_TIME: Duration = Duration::from_millis(3500);
@@ -11,8 +10,6 @@ struct BusyServer {
     start: Moment,
     /// The time after `start` at which the last message is served. `None` while the server is fast.
     busy_until: Mutex<Option<Duration>>,
-    /// Whether `connect` hedges, in place of the kit.
-    hedges_itself: bool,
 }
 
 impl BusyServer {
@@ -24,13 +21,6 @@ impl BusyServer {
             *busy_until
         });
         sleep(served.unwrap_or(now).saturating_sub(now)).await;
-    }
-
-    async fn log_in(&self) -> Result<(), BackendError> {
-        for _ in 0..MESSAGES_OF_A_LOGIN {
-            self.send().await;
-        }
-        Ok(())
     }
 }
 
@@ -44,12 +34,14 @@ impl Connect for BusyServer {
     type Connection = ();
 
     async fn connect(&self) -> Result<(), BackendError> {
-        let at_once = if self.hedges_itself { 10 } else { 1 };
-        keep_hedging(SECOND, at_once, || self.log_in()).await
+        for _ in 0..MESSAGES_OF_A_LOGIN {
+            self.send().await;
+        }
+        Ok(())
     }
 
     fn hedge_after(&self) -> Option<Duration> {
-        (!self.hedges_itself).then_some(3 * SECOND)
+        Some(3 * SECOND)
     }
 
     fn is_usable(&self, (): &()) -> bool {
@@ -75,22 +67,19 @@ async fn renew(connection: &Reconnecting<BusyServer>) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn the_logins_after_one_timeout_cause_no_further_timeout() {
-    for hedges_itself in [false, true] {
-        let connection = Reconnecting::new(BusyServer {
-            start: Moment::now(),
-            busy_until: Mutex::new(None),
-            hedges_itself,
-        });
-        assert!(renew(&connection).await);
-        let busy_until = &connection.connector().busy_until;
-        *lock(busy_until) = Some(Duration::ZERO);
-        assert!(renew(&connection).await);
-        // Two messages of others come before the next renewal.
-        *lock(busy_until) = Some(3 * SERVICE_TIME);
-        assert!(!renew(&connection).await);
-        for number in 0..20 {
-            let is_answered = renew(&connection).await;
-            assert!(is_answered, "renewal {number}, {hedges_itself}");
-        }
+    let connection = Reconnecting::new(BusyServer {
+        start: Moment::now(),
+        busy_until: Mutex::new(None),
+    });
+    assert!(renew(&connection).await);
+    let busy_until = &connection.connector().busy_until;
+    *lock(busy_until) = Some(Duration::ZERO);
+    assert!(renew(&connection).await);
+    // Two messages of others come before the next renewal.
+    *lock(busy_until) = Some(3 * SERVICE_TIME);
+    assert!(!renew(&connection).await);
+    for number in 0..20 {
+        let is_answered = renew(&connection).await;
+        assert!(is_answered, "renewal {number}");
     }
 }
