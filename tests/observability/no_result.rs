@@ -1,7 +1,6 @@
 //! The reports of a run that was killed, and of a job that has no starts left.
 
-use fencelock::{JobFailure, JobOutcome, Locks, MemoryBackend, OncePer, Per, Period};
-use lock_core::{AcquireRequest, LockBackend as _, LockKey, Owner};
+use fencelock::{Locks, MemoryBackend, OncePer, Per};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusRecorder};
 use tokio::time::sleep;
 
@@ -82,30 +81,6 @@ async fn a_run_that_ends_in_any_other_way_is_not_reported_even_if_its_record_is_
         })
         .await;
         assert!(!text.contains("no result"), "{end}: {text}");
-    }
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_run_of_version_0_1_5_is_not_reported_because_its_shutdown_can_lose_the_result() {
-    for attempt in 0..3 {
-        let text = log_of(async || {
-            let store = MemoryBackend::new();
-            let key = LockKey::with_prefix("", "secret").unwrap();
-            let key = key.__helper("start").unwrap();
-            let id = format!("3fa85f645717{attempt}");
-            let period = Period::now(Per::Hour).unwrap();
-            let owner = Owner::from_exposed(format!("{id:0>32}:{id} running 0 - {period}"));
-            let request = AcquireRequest::new(&key, &owner, TTL);
-            store.try_acquire(request).await.unwrap();
-            let locks = Locks::new(store);
-            let _guard = hourly(&locks).acquire().await.unwrap();
-            sleep(TTL).await;
-            let history = locks.lock("secret").job_history().await.unwrap();
-            let outcome = history.last_failure.unwrap().outcome;
-            assert_eq!(outcome, JobOutcome::Failed(JobFailure::NoResult));
-        })
-        .await;
-        assert!(!text.contains("no result"), "{text}");
     }
 }
 

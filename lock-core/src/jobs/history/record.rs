@@ -27,7 +27,8 @@ pub(super) const START: &str = "start";
 
 const RUN_DIGITS: usize = 12;
 
-/// The number of the first attempt to write a start. Version 0.1.5 and older use only 0 to 2.
+/// The number of the first attempt to write a start. It is a stored format: version 0.1.7 does not
+/// report a crashed run whose start has a smaller number.
 pub(super) const FIRST_START_ATTEMPT: u32 = 3;
 
 /// Version 0.1.3 ignores a record with an unknown outcome, but not one with more digits in its ID.
@@ -128,16 +129,6 @@ impl Record {
         record.event.outcome = outcome;
         record
     }
-}
-
-/// Whether version 0.1.5 or an older one has written this `start`.
-pub(super) fn is_from_old_version(start: &Holder) -> bool {
-    let label = start.label.as_deref().unwrap_or_default();
-    let attempt = label
-        .chars()
-        .nth(RUN_DIGITS)
-        .and_then(|digit| digit.to_digit(16));
-    attempt.is_some_and(|attempt| attempt < FIRST_START_ATTEMPT)
 }
 
 /// The owner of the record with this label.

@@ -15,9 +15,7 @@ use futures_util::future::{join, select, try_join_all};
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::no_result::ReportOptions;
-use super::record::{
-    FAILURE, FIRST_START_ATTEMPT, Record, Records, START, SUCCESS, is_from_old_version, owner_with,
-};
+use super::record::{FAILURE, FIRST_START_ATTEMPT, Record, Records, START, SUCCESS, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::backend::kit::Backoff;
@@ -250,13 +248,9 @@ impl Writer {
             Ok(())
         };
         let (written, kept) = join(write, keep_last).await;
-        // In a shutdown, an old version gives up its result if that conflicts with the failure
-        // above. Its graceful stop then looks like a crash.
-        let may_have_stopped = stored_at(START).is_some_and(is_from_old_version);
         // Several machines can skip at the same time, but only one replaces the record.
         if let Some(start) = dead_run
             && may_report
-            && !may_have_stopped
             && (!is_skip || matches!(written, Ok(true)))
         {
             self.report_no_result(start);
