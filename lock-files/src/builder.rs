@@ -82,13 +82,6 @@ impl FileBackend {
 }
 
 impl FileBackendBuilder {
-    /// Does nothing, because file locks need no credentials. The method exists because
-    /// `fencelock::Connector` calls it on the builder of every store.
-    #[doc(hidden)]
-    pub fn with_credentials(self, _ask: impl Sized) -> Self {
-        self
-    }
-
     /// Creates the directory if it is missing, and checks that it is safe for locks. Also deletes
     /// the files of old locks if the periodic cleanup is due.
     ///

@@ -50,13 +50,6 @@ impl KubernetesBackend {
 }
 
 impl KubernetesBackendBuilder {
-    /// Does nothing, because this store takes no password. The method exists because
-    /// `fencelock::Connector` calls it on the builder of every store.
-    #[doc(hidden)]
-    pub fn with_credentials(self, _ask: impl Sized) -> Self {
-        self
-    }
-
     /// Reads the kubeconfig file or the pod's service account, and checks that the namespace
     /// exists. It warns if no Lease may be created there.
     ///

@@ -159,13 +159,6 @@ impl ObjectStoreBackend {
         Self(self.0.without_stamps())
     }
 
-    /// Does nothing, because an object store has no wake-ups. It exists for `fencelock::Connector`.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn without_wakeups(self) -> Self {
-        self
-    }
-
     /// Replaces the wall clock, for tests. `now` returns the time since 1970.
     #[doc(hidden)]
     #[must_use]

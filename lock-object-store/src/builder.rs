@@ -74,13 +74,6 @@ impl ObjectStoreBackendBuilder {
         self
     }
 
-    /// Does nothing, because object stores take no password. The method exists because
-    /// `fencelock::Connector` calls it on the builder of every store.
-    #[doc(hidden)]
-    pub fn with_credentials(self, _ask: impl Sized) -> Self {
-        self
-    }
-
     /// Gets the credentials, and checks that the server honours write preconditions.
     ///
     /// # Errors

@@ -35,15 +35,23 @@ pub(crate) struct Settings {
     pub(crate) for_several_processes: bool,
 }
 
-/// Only the builders of stores that can evict locks have a method of this name. That method takes
-/// precedence over this one.
-pub(crate) trait NeverEvicts: Sized {
+/// The settings that some stores have no use for. If a backend or its builder has a method of the
+/// same name, that method takes precedence.
+pub(crate) trait OptionalSettings: Sized {
     fn allow_eviction(self) -> Self {
+        self
+    }
+
+    fn with_credentials(self, _ask: impl Sized) -> Self {
+        self
+    }
+
+    fn without_wakeups(self) -> Self {
         self
     }
 }
 
-impl<Builder> NeverEvicts for Builder {}
+impl<T> OptionalSettings for T {}
 
 /// The store of one URL.
 #[derive(Clone)]
@@ -70,8 +78,8 @@ pub(crate) struct Client {
 
 /// A [`Kind`], from its feature, the prefixes of its URLs, and its backend.
 ///
-/// The backend implements [`ForceRelease`], and has the methods `builder(url)` and
-/// `without_wakeups()`. Its builder has `with_credentials(..)`, `connect()` and `connect_lazy()`.
+/// The backend implements [`ForceRelease`], and has the method `builder(url)`. Its builder has
+/// `connect()` and `connect_lazy()`. Both have those of the [`OptionalSettings`] that they need.
 /// More methods can be named: `clock` turns the server's clock off, `set_up` creates what the store
 /// needs on its server, and `listener` takes a URL for wake-ups. A store of another shape names its
 /// own [`Client`].
@@ -90,8 +98,8 @@ macro_rules! store {
         $(, listener: $listener:ident)?) => {
         store!($feature, $beginnings, client: {
             use std::sync::Arc;
-            #[allow(unused_imports, reason = "a builder may have the method itself")]
-            use $crate::connect::kind::NeverEvicts as _;
+            #[allow(unused_imports, reason = "a store may have all of these methods itself")]
+            use $crate::connect::kind::OptionalSettings as _;
             use $crate::connect::kind::{Client, Member, SetUp, Settings, Target};
 
             macro_rules! builder {
