@@ -3,7 +3,7 @@
 //! | Channel | Payload | Wakes |
 //! |---|---|---|
 //! | `fencelock_` and the number of one process | a key's hash, a space and a place | that process's waiters, up to that place in the queue |
-//! | `fencelock` | a key's hash | all subscribers, and processes of version 0.1.0+c76189f |
+//! | `fencelock` | a key's hash | all subscribers. Only this message wakes those outside the queue, such as standbys |
 //! | `fencelock` | the hash, a space and 0 | nobody. The sender's next message for this key wakes only subscribers that are not in the queue |
 //!
 //! The server wakes every listening session for each release of any lock. So a process without

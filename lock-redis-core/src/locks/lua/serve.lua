@@ -4,10 +4,10 @@
 -- Wakes the next waiters of each lock that release_held.lua has released, and returns the answer if
 -- that was all.
 
--- While there are waiters, older versions of the library, which do not know the queue, learn of a
--- free lock only now and then. They get DELAY to take it. The member `window` of the queue has the
--- time until which they are not told again (ms). That message reaches all waiting processes, so the
--- time grows by STEP with each member of the queue.
+-- While the queue has waiters, the subscribers outside it, such as standbys, learn of a free lock
+-- only now and then. They get DELAY to take it. The member `window` of the queue has the time until
+-- which they are not told again (ms). That message reaches all waiting processes, so the time grows
+-- by STEP with each member of the queue.
 local SHORTEST, STEP, LONGEST, DELAY = 100, 15, 1000, '3' -- ms
 
 -- Wakes the next waiters, and returns whether there is one. `holders`, `limit`: see admit.
