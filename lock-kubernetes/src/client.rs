@@ -197,7 +197,8 @@ fn default_kubeconfig() -> Option<PathBuf> {
     Some(std::env::home_dir()?.join(".kube/config"))
 }
 
-/// The fields of a kubeconfig file that name another file, with its path.
+/// The fields of a kubeconfig file that name a file for kube to read, with its path. [`TokenFile`]
+/// has its own limit.
 fn named_files(file: &Kubeconfig) -> impl Iterator<Item = (&'static str, &String)> {
     let clusters = file.clusters.iter().flat_map(|named| &named.cluster);
     let users = file.auth_infos.iter().flat_map(|named| &named.auth_info);
@@ -207,7 +208,6 @@ fn named_files(file: &Kubeconfig) -> impl Iterator<Item = (&'static str, &String
         [
             ("client-certificate", &user.client_certificate),
             ("client-key", &user.client_key),
-            ("tokenFile", &user.token_file),
         ]
     });
     let fields = of_clusters.chain(of_users);

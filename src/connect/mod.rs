@@ -97,8 +97,9 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 /// a rustls provider before you connect.
 ///
 /// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
-/// you can rotate them. Each such file in a URL, and a password file, may be up to 4 MiB. A
-/// kubeconfig file, the files that it names, and AWS and Azure token files may be up to 64 MiB.
+/// you can rotate them. Each such file in a URL, a password file and a Kubernetes token file may be
+/// up to 4 MiB. A kubeconfig file, its certificates and keys, and AWS and Azure token files may be
+/// up to 64 MiB.
 #[derive(Clone)]
 #[must_use = "call connect"]
 pub struct Connector {

@@ -42,7 +42,8 @@ async fn a_huge_or_endless_file_is_rejected() {
         for (named, config) in configs {
             let builder = KubernetesBackend::builder(format!("kubernetes://?kubeconfig={config}"));
             let error = builder.connect().await.unwrap_err();
-            let expected = format!("cannot read {named}: it is larger than 64 MiB");
+            let limit = if named == "tokenFile" { 4 } else { 64 };
+            let expected = format!("cannot read {named}: it is larger than {limit} MiB");
             assert!(error.to_string().contains(&expected), "{error}");
             assert_eq!(error.kind(), BackendErrorKind::Permanent);
         }

@@ -1,14 +1,14 @@
-//! Checks the size of a file before a client library reads it without a size limit.
+//! A size limit for the files that kube and object_store read. They have none, and would read
+//! `/dev/zero` until the memory is full.
 
-use std::fs::{self, File, Metadata};
-use std::io::{self, ErrorKind, IsTerminal as _, Read as _};
+use std::fs;
+use std::io::{self, ErrorKind};
 use std::path::Path;
 
 /// A kubeconfig file with thousands of clusters is about a tenth of this size.
 const MAX_BYTES: u64 = 64 << 20;
 
-/// Checks the size of a file before a store's client library reads it without a limit. Rejects a
-/// huge file, or an endless device such as `/dev/zero`. This function does blocking I/O.
+/// Rejects a huge file, or an endless device. This function does blocking I/O.
 ///
 /// A pipe or a terminal always passes the check, because reading it would consume the input that
 /// the client library needs. A file that cannot be read passes too, because the client library
@@ -28,24 +28,17 @@ pub fn check_file_size(path: impl AsRef<Path>) -> io::Result<()> {
 /// The size of a file. A device is read to measure it, up to just beyond the limit.
 fn size(path: &Path) -> io::Result<u64> {
     let metadata = fs::metadata(path)?;
-    if !is_device(&metadata) {
-        return Ok(metadata.len());
+    #[cfg(unix)]
+    {
+        use std::io::{IsTerminal as _, Read as _};
+        use std::os::unix::fs::FileTypeExt as _;
+
+        if metadata.file_type().is_char_device() || metadata.file_type().is_block_device() {
+            let device = fs::File::open(path)?;
+            if !device.is_terminal() {
+                return io::copy(&mut device.take(MAX_BYTES + 1), &mut io::sink());
+            }
+        }
     }
-    let device = File::open(path)?;
-    if device.is_terminal() {
-        return Ok(0);
-    }
-    io::copy(&mut device.take(MAX_BYTES + 1), &mut io::sink())
-}
-
-#[cfg(unix)]
-fn is_device(metadata: &Metadata) -> bool {
-    use std::os::unix::fs::FileTypeExt as _;
-
-    metadata.file_type().is_char_device() || metadata.file_type().is_block_device()
-}
-
-#[cfg(not(unix))]
-const fn is_device(_: &Metadata) -> bool {
-    false
+    Ok(metadata.len())
 }
