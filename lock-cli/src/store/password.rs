@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, OnceLock};
 
+use encoding_rs::UTF_8;
 use fencelock::backend::kit::{UrlParts, lock, read_credentials_file};
 use percent_encoding::percent_decode_str;
 
@@ -165,7 +166,11 @@ fn read_credentials(file: &Path) -> io::Result<Credentials> {
 /// Parses a user name and a password on separate lines, or a single line with the password of the
 /// URL's user. Trailing blank lines are ignored. Other spaces and quotes are part of the password.
 fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
-    let text = decode(bytes).ok_or("the file is not valid text: save it as UTF-8")?;
+    // A byte order mark can select UTF-16, which Windows PowerShell writes.
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    if is_malformed {
+        return Err("the file is not valid text: save it as UTF-8");
+    }
     let text = text.replace("\r\n", "\n");
     let mut lines = text.split(['\n', '\r']).map(str::to_owned);
     let first = lines.next().unwrap_or_default();
@@ -179,21 +184,6 @@ fn parse(bytes: &[u8]) -> Result<Credentials, &'static str> {
         None if first.is_empty() => Err("the file is empty"),
         None => Ok((String::new(), first)),
     }
-}
-
-/// UTF-8, or UTF-16 with a byte order mark, which Windows PowerShell writes.
-fn decode(bytes: &[u8]) -> Option<String> {
-    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, rest) = bytes.as_chunks();
-        let units: Vec<_> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).ok().filter(|_| rest.is_empty())
-    };
-    let text = match bytes {
-        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes)?,
-        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes)?,
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).ok()?,
-    };
-    Some(text)
 }
 
 #[cfg(test)]
@@ -252,6 +242,14 @@ mod tests {
         for file in files {
             assert_eq!(parse(&file), pair("", "pässword"), "{file:?}");
         }
-        assert!(parse(b"p\xe4ssword").unwrap_err().contains("UTF-8"));
+    }
+
+    #[test]
+    fn invalid_text_is_rejected_and_not_repaired() {
+        // Latin-1, and UTF-16 with half a code unit or half a surrogate pair.
+        for file in [&b"p\xe4ssword"[..], b"\xff\xfep\0w", b"\xff\xfep\0\0\xd8"] {
+            assert!(parse(file).unwrap_err().contains("UTF-8"), "{file:?}");
+        }
+        assert_eq!(parse("\u{fffd}".as_bytes()), pair("", "\u{fffd}"));
     }
 }
