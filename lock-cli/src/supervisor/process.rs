@@ -4,6 +4,8 @@ use std::fs;
 use std::iter::successors;
 
 use nix::unistd::{self, getsid};
+use procfs_core::FromRead as _;
+use procfs_core::process::Stat;
 
 /// Programs that run a child as another user in a new session, and wait for it. The new session
 /// only protects the terminal, so the child is not a daemon.
@@ -55,19 +57,16 @@ impl Process {
     }
 
     pub(super) fn read(id: i32) -> Option<Self> {
-        let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
-        let stat = String::from_utf8_lossy(&stat);
-        let (name, fields) = stat.split_once('(')?.1.rsplit_once(')')?;
-        let fields: Vec<_> = fields.split_whitespace().collect();
+        let stat = Stat::from_file(format!("/proc/{id}/stat")).ok()?;
         Some(Self {
             id,
-            parent: fields.get(1)?.parse().ok()?,
-            group: fields.get(2)?.parse().ok()?,
-            session: fields.get(3)?.parse().ok()?,
-            started: fields.get(19)?.parse().ok()?,
-            switches_user: USER_SWITCHERS.contains(&name),
+            parent: stat.ppid,
+            group: stat.pgrp,
+            session: stat.session,
+            started: stat.starttime,
+            switches_user: USER_SWITCHERS.contains(&stat.comm.as_str()),
             // The state is also Z if only the main thread has exited, so check the thread count.
-            is_zombie: *fields.first()? == "Z" && *fields.get(17)? == "1",
+            is_zombie: stat.state == 'Z' && stat.num_threads == 1,
         })
     }
 
@@ -83,5 +82,44 @@ impl Process {
 
     pub(super) fn file(&self, name: &str) -> Vec<u8> {
         fs::read(format!("/proc/{}/{name}", self.id)).unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::process::{Command, Stdio};
+
+    use rustix::process::{Pid, WaitId, WaitIdOptions, getpid, waitid};
+
+    use super::*;
+
+    #[test]
+    fn a_process_with_any_name_is_read_until_it_is_reaped() {
+        // The name imitates the fields after it, and is not UTF-8.
+        let script = r"printf 'su) Z 1 (\377\n)' >/proc/$$/comm && echo renamed; read line";
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]);
+        shell.stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        let pid = Pid::from_child(&child);
+        let read = || Process::read(pid.as_raw_nonzero().get());
+        let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
+        assert_eq!(lines.next().unwrap().unwrap(), "renamed");
+        let running = read().unwrap();
+        assert_eq!(running.parent, getpid().as_raw_nonzero().get());
+        assert!(!running.is_zombie && !running.switches_user);
+
+        drop(child.stdin.take());
+        waitid(
+            WaitId::Pid(pid),
+            WaitIdOptions::EXITED | WaitIdOptions::NOWAIT,
+        )
+        .unwrap();
+        let zombie = read().unwrap();
+        assert!(zombie.is_zombie && zombie.started == running.started);
+        child.wait().unwrap();
+        assert!(read().is_none());
     }
 }

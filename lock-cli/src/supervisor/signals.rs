@@ -1,10 +1,11 @@
 //! The signals that `fencelock run` and `fencelock lead` receive.
 
-use std::fs;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 
+use procfs_core::FromRead as _;
+use procfs_core::process::Status;
 use rustix::process::Signal;
 use tokio::select;
 use tokio::signal::unix::{self, SignalKind};
@@ -136,14 +137,7 @@ impl Signals {
 
 /// The signals that this process ignores, as a bit mask. Always 0 on systems other than Linux.
 fn ignored() -> u64 {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mut masks = status
-        .lines()
-        .filter_map(|line| line.strip_prefix("SigIgn:"));
-    let mask = masks
-        .next()
-        .map(|mask| u64::from_str_radix(mask.trim(), 16));
-    mask.and_then(Result::ok).unwrap_or_default()
+    Status::from_file("/proc/self/status").map_or(0, |status| status.sigign)
 }
 
 fn is_in(mask: u64, signal: Signal) -> bool {
