@@ -1,4 +1,8 @@
 //! Packets and text queries over one connection.
+//!
+//! mysql_async 0.37 cannot replace this module and `login`, because it takes neither a rustls
+//! configuration nor an open stream. Its own verifier cannot pin a server's certificate, and with
+//! today's rustls it cannot check the CA without the host name, as `ssl-mode=required` does.
 
 use std::io;
 use std::time::Duration;
