@@ -5,6 +5,7 @@
 //! for which it has been watched, so the delay stays a small part of the wait.
 
 use std::collections::HashMap;
+use std::mem;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -39,8 +40,16 @@ pub(crate) struct Watcher {
 struct Watched {
     since: Moment,
     polled: Option<Moment>,
-    /// `None` before the first poll result, and `Some(None)` if the row does not exist.
-    version: Option<Option<u64>>,
+    version: Version,
+}
+
+/// The version of a row in the last poll result.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Version {
+    /// No poll has returned a result yet.
+    Unknown,
+    NoRow,
+    Number(u64),
 }
 
 impl Watched {
@@ -76,7 +85,7 @@ impl Watcher {
         let row = Watched {
             since: Moment::now(),
             polled: None,
-            version: None,
+            version: Version::Unknown,
         };
         rows.insert(key.clone(), row);
         self.added.notify_one();
@@ -122,7 +131,9 @@ impl Watcher {
         };
         for key in keys {
             let version = versions.get(key.as_str()).copied();
-            let has_changed = |row: &mut Watched| row.version.replace(version) != Some(version);
+            let version = version.map_or(Version::NoRow, Version::Number);
+            let has_changed =
+                |row: &mut Watched| mem::replace(&mut row.version, version) != version;
             let wakes = lock(&self.rows).get_mut(key).is_some_and(has_changed);
             if wakes {
                 self.subscribers.wake(key.as_str());

@@ -72,11 +72,10 @@ impl Record {
     }
 
     fn from_fields(mut fields: OtherFields) -> Option<Self> {
-        let tokens = optional(fields.remove("tokens"), |tokens| {
-            let [first, last]: [u64; 2] = serde_json::from_value(tokens).ok()?;
-            let tokens = FencingRange::new(FencingToken::new(first), FencingToken::new(last));
-            (first <= last).then_some(tokens)
-        })?;
+        let tokens = match fields.remove("tokens") {
+            Some(tokens) => Some(token_range(tokens)?),
+            None => None,
+        };
         let entries: Vec<OtherFields> = serde_json::from_value(fields.remove("holders")?).ok()?;
         let entries = entries.into_iter().map(StoredEntry::from_fields);
         Some(Self {
@@ -110,12 +109,15 @@ impl StoredEntry {
         let limit = |limit: Value| u32::try_from(limit.as_u64()?).ok();
         Some(Self {
             owner: Owner::from_exposed(text(fields.remove("owner")?)?),
-            at_most: optional(fields.remove("at_most"), limit)?.unwrap_or(1),
+            at_most: fields.remove("at_most").map_or(Some(1), limit)?,
             granted: millis(fields.remove("granted_ms")?)?,
             notes: Notes {
                 ttl: millis(fields.remove("ttl_ms")?)?,
                 write: text(fields.remove("write")?)?,
-                since: optional(fields.remove("since_ms"), millis)?,
+                since: match fields.remove("since_ms") {
+                    Some(since) => Some(millis(since)?),
+                    None => None,
+                },
                 other: fields,
             },
         })
@@ -130,9 +132,10 @@ pub(crate) fn millis_rounded_up(time: Duration) -> u64 {
     u64::try_from(time.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// Reads a field that may be absent. Returns `None` if it is there and invalid.
-fn optional<T>(field: Option<Value>, read: impl FnOnce(Value) -> Option<T>) -> Option<Option<T>> {
-    field.map_or(Some(None), |value| read(value).map(Some))
+fn token_range(value: Value) -> Option<FencingRange> {
+    let [first, last]: [u64; 2] = serde_json::from_value(value).ok()?;
+    let tokens = FencingRange::new(FencingToken::new(first), FencingToken::new(last));
+    (first <= last).then_some(tokens)
 }
 
 fn text(value: Value) -> Option<String> {
