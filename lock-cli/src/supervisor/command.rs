@@ -56,6 +56,18 @@ pub(crate) struct Plan<'a> {
     pub(crate) keeps_terminal: bool,
 }
 
+/// The state of a job that the enforcer was told to terminate.
+pub(crate) enum Termination {
+    /// The enforcer is still running.
+    InProgress,
+    /// The job is gone. `in_time` is false if the enforcer had to act before it was told to,
+    /// because the deadline was near.
+    Done { in_time: bool },
+    /// The enforcer must be replaced, for example because a service manager has signaled all
+    /// processes.
+    EnforcerKilled,
+}
+
 /// A command that was started. If this value is dropped, or this process exits, the enforcer
 /// terminates the command.
 pub(crate) struct Running {
@@ -268,15 +280,18 @@ impl Running {
         self.enforcer.send(Message::End).await;
     }
 
-    /// The enforcer's result after [`end`](Self::end), or `None` while the enforcer is running.
-    ///
-    /// `Some(Some(in_time))` means that the job is gone. `in_time` is false if the enforcer had to
-    /// act before `end`, because the deadline was near. `Some(None)` means that the enforcer was
-    /// killed and must be replaced, for example because a service manager signaled all processes.
-    pub(crate) fn ended(&mut self) -> Option<Option<bool>> {
+    /// How far the enforcer has got since [`end`](Self::end).
+    pub(crate) fn termination(&mut self) -> Termination {
         self.reap();
-        let code = self.enforcer.status?.code();
-        Some(code.map(|code| code != i32::from(enforcer::BY_DEADLINE)))
+        let Some(status) = self.enforcer.status else {
+            return Termination::InProgress;
+        };
+        match status.code() {
+            Some(code) => Termination::Done {
+                in_time: code != i32::from(enforcer::BY_DEADLINE),
+            },
+            None => Termination::EnforcerKilled,
+        }
     }
 
     /// Kills the job, and returns when it is gone.

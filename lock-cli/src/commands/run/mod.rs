@@ -26,7 +26,7 @@ use crate::log::{self, print_error};
 use crate::options::run_args::Run;
 use crate::options::times::divide;
 use crate::store::{Connecting, Store};
-use crate::supervisor::command::{Plan, Running};
+use crate::supervisor::command::{Plan, Running, Termination};
 use crate::supervisor::enforcer;
 use crate::supervisor::orphan;
 use crate::supervisor::signals::Signals;
@@ -352,13 +352,13 @@ async fn hold(
             log::say(&format_args!("lost the lock: {reason}; {warning}"));
             is_loss_reported = true;
         }
-        match running.ended() {
-            Some(Some(in_time)) => break in_time,
-            Some(None) => {
+        match running.termination() {
+            Termination::Done { in_time } => break in_time,
+            Termination::EnforcerKilled => {
                 running.set_deadline(deadline(&guard)).await?;
                 running.end().await;
             }
-            None => {}
+            Termination::InProgress => {}
         }
         select! {
             signal = signals.next() => running.receive(signal),
