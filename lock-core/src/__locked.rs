@@ -87,7 +87,7 @@ pub async fn acquire_once(
 }
 
 /// Runs the body until it is done or the lock is lost. The macro passes a pinned reference, so that
-/// the body is stored once. Older versions of lock-macros pass the body itself.
+/// the body is stored once.
 pub async fn run<F: Future>(guard: &LockGuard, body: F) -> Result<F::Output, LockError> {
     guard.run_until_lost(pin!(body)).await
 }

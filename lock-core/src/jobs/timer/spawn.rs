@@ -90,7 +90,7 @@ impl OncePer {
     /// | the lock is busy | waits until the [latest start](Self::with_latest_start), regardless of the lock's wait, and runs the body if the period is still not done |
     /// | the body returns `Err` or panics, or the lock is lost | releases the lock, and [retries](Self::with_max_retries). The backoff starts at a hundredth of the period, at most 10 s, and doubles up to a tenth. With a [limit on starts](Self::with_max_starts), all replicas share a longer backoff |
     /// | the release after a success reveals that the lock was lost | counts the period as done, and logs that another run may have overlapped |
-    /// | a run is killed | runs on another replica. A few seconds after that start, it logs that a run has left no result, and counts the outcome `no_result`. It can miss a run that died within its first two round trips, and does not report the runs of version 0.1.5 and older |
+    /// | a run is killed | runs on another replica. A few seconds after that start, it logs that a run has left no result, and counts the outcome `no_result`. It can miss a run that died within its first two round trips |
     /// | the store fails | keeps retrying. If the body has succeeded, it retries only the write that records the success |
     /// | the latest start passes without a success | logs that, and does not catch up. If no replica was running, the next run logs the gap |
     ///

@@ -63,7 +63,7 @@ if checks_permissions then
     return type(reply) == 'table' and reply.err and reply.err:find("script can't")
   end
 
-  -- Whether the user may use the queue, which older versions do not need. None of these commands
+  -- Whether the user may use the queue. Locks also work without it. None of these commands
   -- has an effect. Each waiter's channel has a longer name than the one for all.
   function may_queue(wake)
     return not (is_refused('ZADD', queue, 'XX', 0, '') or is_refused('ZCARD', queue)
