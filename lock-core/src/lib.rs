@@ -129,6 +129,9 @@ pub use api::loss_handle::LossHandle;
 pub use api::provider::{LockProvider, LockSpec};
 pub use api::ticket::Ticket;
 #[cfg(feature = "calendar")]
+#[doc(hidden)]
+pub use jobs::AfterBackoff as __AfterBackoff;
+#[cfg(feature = "calendar")]
 pub use jobs::{
     JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobStarts, JobState,
     OncePer, Per, Period, PeriodGuard,

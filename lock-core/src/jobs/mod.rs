@@ -23,7 +23,7 @@ mod timer {
     mod progress;
     mod repeat;
     mod repeater;
-    mod single_call;
+    pub(super) mod single_call;
     mod unsettled;
     mod watch;
 }
@@ -59,4 +59,5 @@ pub use self::history::starts::JobStarts;
 pub use self::notes::{JobRun, JobState};
 pub use self::once::OncePer;
 pub use self::run::guard::PeriodGuard;
+pub use self::timer::single_call::AfterBackoff;
 pub use self::timer::spawn::{JobEnd, JobHandle};

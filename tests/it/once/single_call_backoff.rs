@@ -1,6 +1,8 @@
 //! Single calls that wait for the shared backoff, as those of `fencelock run --backoff` do.
 
-use fencelock::{ForceRelease as _, LockKey, PeriodGuard, RenewalPolicy};
+use fencelock::{
+    __AfterBackoff as AfterBackoff, ForceRelease as _, LockKey, PeriodGuard, RenewalPolicy,
+};
 use futures_util::future::join_all;
 
 use super::repeat::{MINUTE, into_next, job};
@@ -11,7 +13,16 @@ fn daily(store: impl LockBackend, wait: Duration) -> OncePer {
 }
 
 async fn acquire(job: OncePer) -> Option<PeriodGuard> {
-    job.__acquire_after_backoff(true).await.unwrap().unwrap()
+    guard_of(job.__acquire_after_backoff(true).await.unwrap())
+}
+
+/// The guard of a call whose wait outlasts the backoff, or `None` if the period is done.
+fn guard_of(result: AfterBackoff) -> Option<PeriodGuard> {
+    match result {
+        AfterBackoff::Started(guard) => Some(*guard),
+        AfterBackoff::Done => None,
+        AfterBackoff::NotDue(time) => panic!("due in {time:?}"),
+    }
 }
 
 /// A store in which the job has failed `count` times, a second after midnight.
@@ -38,7 +49,7 @@ async fn starts_of(count: usize, outage: Duration) -> (Vec<u64>, usize) {
         let job = daily(store.client(), HOUR);
         let guard = match job.__acquire_after_backoff(true).await {
             Err(LockError::TooManyStarts { .. }) => return Err(()),
-            other => other.unwrap().unwrap(),
+            other => guard_of(other.unwrap()),
         };
         let start = began.elapsed();
         match guard {
@@ -107,12 +118,16 @@ async fn a_call_whose_wait_ends_first_uses_no_start_and_knows_when_the_next_is_d
         // Concurrent calls do not find the lock busy.
         let results = join_all([call(waits), call(waits), call(waits)]).await;
         assert_eq!(began.elapsed().as_secs(), expected);
-        let due = results.into_iter().map(Result::unwrap_err).min().unwrap();
+        let due = results.into_iter().map(|result| match result {
+            AfterBackoff::NotDue(time) => time,
+            other => panic!("{other:?}"),
+        });
+        let due = due.min().unwrap();
         assert_eq!(counted(&store).await, 1);
         sleep(due - SECOND).await;
-        assert!(call(false).await.is_err());
+        assert!(matches!(call(false).await, AfterBackoff::NotDue(_)));
         sleep(SECOND).await;
-        assert!(call(false).await.unwrap().is_some());
+        assert!(matches!(call(false).await, AfterBackoff::Started(_)));
     }
 }
 

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use fencelock::backend::Capabilities;
 use fencelock::{
-    DistributedLock, Holder, JobFailure, JobState, LocalHandoff, LockBackend as _, LockError,
-    LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
+    __AfterBackoff as AfterBackoff, DistributedLock, Holder, JobFailure, JobState, LocalHandoff,
+    LockBackend as _, LockError, LockGuard, LockOptions, LockSetGuard, LossReason, Period,
+    PeriodGuard, RenewalPolicy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -277,8 +278,9 @@ async fn take(
         }
         let guard = match waits {
             _ if run.backoff => match job.__acquire_after_backoff(waits).await? {
-                Ok(guard) => guard,
-                Err(time) => return Ok(Taken::NotDue(time)),
+                AfterBackoff::Started(guard) => Some(*guard),
+                AfterBackoff::Done => None,
+                AfterBackoff::NotDue(time) => return Ok(Taken::NotDue(time)),
             },
             true => job.acquire().await?,
             false => job.try_acquire().await?,

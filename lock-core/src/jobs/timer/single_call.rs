@@ -21,15 +21,23 @@ use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::LockError;
 
+/// The result of a single call that waits for the backoff.
+#[derive(Debug)]
+pub enum AfterBackoff {
+    /// The run has started.
+    Started(Box<PeriodGuard>),
+    /// The period is done.
+    Done,
+    /// The wait has ended before the backoff, and no start was counted. The next start is due after
+    /// this time.
+    NotDue(Duration),
+}
+
 impl OncePer {
     /// For the CLI: like `acquire` if it `waits`, and otherwise like `try_acquire`, but the job
-    /// starts only after the backoff of `with_max_starts`. If the wait ends first, no start is
-    /// counted, and the inner error is the time until the next one is due. It reports no metrics.
+    /// starts only after the backoff of `with_max_starts`. It reports no metrics.
     #[doc(hidden)]
-    pub async fn __acquire_after_backoff(
-        &self,
-        waits: bool,
-    ) -> Result<Result<Option<PeriodGuard>, Duration>, LockError> {
+    pub async fn __acquire_after_backoff(&self, waits: bool) -> Result<AfterBackoff, LockError> {
         let period = self.check()?;
         let began = Moment::now();
         let retry = self.retry_in(&period);
@@ -48,7 +56,7 @@ impl OncePer {
             if backoff.is_zero() || !boxed(self.is_idle_and_not_done(&period)).await {
                 let taken = boxed(self.lock_unless_done(&period, rest(), USED_UP)).await?;
                 let Some((guard, room)) = taken else {
-                    return Ok(Ok(None));
+                    return Ok(AfterBackoff::Done);
                 };
                 let is_due = |counted| {
                     starts = counted;
@@ -59,7 +67,7 @@ impl OncePer {
                 let no_limit = began.after(Duration::MAX);
                 let begin = self.begin(guard, period.clone(), room, &mut meter, no_limit, is_due);
                 if let Some(guard) = boxed(begin).await? {
-                    return Ok(Ok(Some(guard)));
+                    return Ok(AfterBackoff::Started(Box::new(guard)));
                 }
             }
             let left = rest()
@@ -67,7 +75,8 @@ impl OncePer {
                 .unwrap_or_default();
             if left.is_zero() {
                 // A new process makes the next call, and such a process waits a little longer.
-                return Ok(Err(progress.backoff(starts, &window, Duration::ZERO)));
+                let due_in = progress.backoff(starts, &window, Duration::ZERO);
+                return Ok(AfterBackoff::NotDue(due_in));
             }
             progress.pause_for_starts(starts, backoff);
             let mut pause = backoff.min(left);
