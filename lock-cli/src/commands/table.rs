@@ -194,6 +194,14 @@ pub(super) fn aligned(rows: &[Vec<String>]) -> String {
 mod tests {
     use super::*;
 
+    /// The sum of the widths of its characters would be 4.
+    #[test]
+    fn an_emoji_with_a_skin_tone_takes_two_columns() {
+        let rows = [["KEY", "A"], ["\u{1f44d}\u{1f3fd}", "b"]];
+        let rows = rows.map(|row| row.map(str::to_owned).to_vec());
+        assert_eq!(aligned(&rows), "KEY  A\n\u{1f44d}\u{1f3fd}   b\n");
+    }
+
     #[test]
     fn wide_and_combining_characters_keep_the_columns() {
         let rows = [["KEY", "A"], ["注文", "b"], ["e\u{301}", "c"]];
