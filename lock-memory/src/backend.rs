@@ -346,6 +346,7 @@ impl LockBackend for MemoryBackend {
             .with_any_runtime(true)
             .with_shared(true)
             .with_counted(true)
+            .with_batched_reads(true)
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

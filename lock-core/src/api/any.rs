@@ -2,12 +2,14 @@
 
 use std::collections::HashSet;
 use std::future::poll_fn;
+use std::iter::repeat;
 use std::ops::Deref;
 use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use tokio::task::coop::has_budget_remaining;
 
@@ -20,12 +22,21 @@ use crate::policy::{
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
+/// How many locks are read concurrently: none before the first attempt, which is usually granted,
+/// and then a few, which is enough unless nearly all locks are busy.
+const FIRST_GROUPS: [usize; 2] = [1, 10];
+const LATER_GROUPS: usize = 100;
+
 /// Acquires any one of several locks, for example to give each worker a shard, an id or a signing
 /// key. Created by [`Locks::any`](crate::Locks::any).
 ///
 /// A caller tries the locks one at a time, in random order. If all are busy, it waits for all of
 /// them, which costs the store as much as one waiter for each. It keeps the first grant, and
 /// releases any other.
+///
+/// On Redis and PostgreSQL ([`batched_reads`](field@crate::Capabilities::batched_reads)), a caller
+/// that finds its first lock busy reads the others, up to 100 at a time, and tries only those that
+/// look free. So it finds the last free lock of 1,000 in about 13 round trips.
 ///
 /// ```
 /// # use lock_core::{LockError, Locks};
@@ -151,15 +162,32 @@ impl AnyLock {
         result
     }
 
-    /// Tries the locks one at a time. Starts no further attempt after `limit`.
+    /// Tries the locks one at a time, except for those that a read shows as busy. Starts no further
+    /// request after `limit`.
     async fn try_in_turn(&self, limit: Duration) -> Result<AnyLockGuard, LockError> {
-        let (start, mut error) = (Moment::now(), no_names());
-        for (index, acquirer) in self.choices(&self.options)? {
-            error = match acquirer.try_acquire().await.map(LockGuard::new) {
-                Ok(guard) => return Ok(AnyLockGuard { guard, index }),
-                Err(error) => error,
+        let start = Moment::now();
+        let choices = self.choices(&self.options)?;
+        let (_, lock) = self.locks.first().ok_or_else(no_names)?;
+        let has_batched_reads = lock.store().capabilities.batched_reads;
+        let mut error = no_names();
+        for group in groups(&choices) {
+            let candidates = if has_batched_reads && group.len() > 1 {
+                without_busy(group).await
+            } else {
+                group.iter().collect()
             };
-            if !error.is_busy() || start.elapsed() >= limit {
+            for (index, acquirer) in candidates {
+                if error.is_busy() && start.elapsed() >= limit {
+                    break;
+                }
+                let index = *index;
+                error = match acquirer.try_acquire().await.map(LockGuard::new) {
+                    Ok(guard) => return Ok(AnyLockGuard { guard, index }),
+                    Err(error) if error.is_busy() => error,
+                    Err(error) => return Err(error),
+                };
+            }
+            if start.elapsed() >= limit {
                 break;
             }
         }
@@ -176,6 +204,24 @@ impl AnyLock {
         fastrand::shuffle(&mut choices);
         Ok(choices)
     }
+}
+
+/// Splits `items` into groups of growing size.
+fn groups<T>(mut items: &[T]) -> impl Iterator<Item = &[T]> {
+    let sizes = FIRST_GROUPS.into_iter().chain(repeat(LATER_GROUPS));
+    sizes.map_while(move |size| {
+        let group = items.split_off(..size.min(items.len()));
+        group.filter(|group| !group.is_empty())
+    })
+}
+
+/// Reads the locks of `group` concurrently, and returns those that may be free.
+async fn without_busy<'a, 'b>(group: &'a [Choice<'b>]) -> Vec<&'a Choice<'b>> {
+    let mut reads = Vec::new();
+    for choice @ (_, acquirer) in group {
+        reads.push(async move { (!acquirer.looks_busy().await).then_some(choice) });
+    }
+    join_all(reads).await.into_iter().flatten().collect()
 }
 
 async fn wait_for_first(choices: &[Choice<'_>]) -> Result<AnyLockGuard, LockError> {

@@ -61,6 +61,12 @@ pub struct Capabilities {
     /// Do not declare it if a call sends a request for each entry, or goes to several servers: one
     /// slow request would delay the renewals of all other locks.
     pub merged_renewals: bool,
+    /// A hundred concurrent calls of [`inspect`](super::LockBackend::inspect) take about as long as
+    /// one, because they share requests or are pipelined. [`AnyLock`](crate::AnyLock) then reads
+    /// its locks in groups, and tries only those that look free.
+    ///
+    /// Do not declare it if each call needs a connection of its own, or if requests cost money.
+    pub batched_reads: bool,
     /// A client considers an entry expired only after it has watched the entry for its whole ttl,
     /// because the store's timestamps are not used. Scheduled jobs reject such a store, because
     /// the entries that record their earlier runs would appear not to have expired.
@@ -95,6 +101,7 @@ impl Capabilities {
             one_machine: false,
             pause: None,
             merged_renewals: false,
+            batched_reads: false,
             watched_expiry: false,
             unqueued_waiters: false,
         }
@@ -202,6 +209,13 @@ impl Capabilities {
     #[must_use]
     pub const fn with_merged_renewals(mut self, merged_renewals: bool) -> Self {
         self.merged_renewals = merged_renewals;
+        self
+    }
+
+    /// Declares whether many concurrent inspections take about as long as one.
+    #[must_use]
+    pub const fn with_batched_reads(mut self, batched_reads: bool) -> Self {
+        self.batched_reads = batched_reads;
         self
     }
 

@@ -244,6 +244,10 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// The result must contain the entry's remaining time, unless another program wrote the entry.
     /// Tests: `lifecycle::an_inspection_returns_the_holder_and_changes_nothing`,
     /// `expiry::every_entry_has_an_end`.
+    ///
+    /// Concurrent calls may share a request ([`Capabilities::batched_reads`]), but a call must not
+    /// use a request that was sent before the call began. A job reads its notes after it has
+    /// acquired its lock, and an older response could make it run twice.
     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError>;
 
     /// Returns each holder of `key`, for [`Election::candidates`](crate::Election::candidates). It

@@ -235,6 +235,7 @@ impl LockBackend for Quorum {
             .with_survives_restart(of_members().all(|store| store.survives_restart))
             .with_resends(of_members().any(|store| store.resends))
             .with_any_runtime(of_members().all(|store| store.any_runtime))
+            .with_batched_reads(of_members().all(|store| store.batched_reads))
             .with_background(true)
             .with_watched_expiry(of_members().any(|store| store.watched_expiry))
             .with_pause(of_members().filter_map(|store| store.pause).max())

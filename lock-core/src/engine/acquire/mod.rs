@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `attempt.rs` | one request to the store |
 //! | `single.rs` | a caller that tries once |
+//! | `peek.rs` | a read that predicts whether an attempt would be busy |
 //! | `wait.rs` | when to send the next attempt, and when to give up |
 //! | `pause.rs` | the delay between two attempts, as a pure function |
 //! | `sleep.rs` | what the head waits for: a wake-up, the end of its delay, or a request permit |
@@ -40,6 +41,7 @@ mod claim;
 #[allow(clippy::unwrap_used, clippy::panic, reason = "tests with helpers")]
 mod entropy_tests;
 mod pause;
+mod peek;
 mod recovery;
 mod single;
 mod sleep;
