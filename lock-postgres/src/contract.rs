@@ -69,6 +69,7 @@ impl LockBackend for PostgresBackend {
         Capabilities::new()
             .with_fencing(true)
             .with_merged_renewals(true)
+            .with_batched_reads(true)
             .with_wakeups(self.listener.is_some())
             .with_order(self.listener.is_some())
             .with_unqueued_waiters(true)

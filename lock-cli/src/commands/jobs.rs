@@ -20,7 +20,7 @@ use crate::log::print_error;
 use crate::options::args::Jobs;
 use crate::store::{Connecting, local, open};
 
-/// How many jobs are read concurrently. Each takes about a dozen requests.
+/// How many jobs are read concurrently. Each takes about a dozen reads, which a store may batch.
 const AT_ONCE: usize = 32;
 
 const HEADINGS: [&str; 9] = [

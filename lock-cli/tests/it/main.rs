@@ -46,6 +46,8 @@ mod quorum;
 mod records;
 mod recovery_pause;
 mod released;
+#[cfg(feature = "postgres")]
+mod requests;
 mod run;
 mod set_ups;
 mod shared;

@@ -1,12 +1,7 @@
 //! Forced releases and lock listings, for operators.
 
-use std::time::Duration;
-
 use lock_core::Holder;
-use lock_core::backend::force::{
-    Age, ForceCondition, ForceOutcome, Forced, ForcedHolders, HolderDetails, LockDetails,
-    WaiterDetails,
-};
+use lock_core::backend::force::{ForceCondition, ForceOutcome, Forced, ForcedHolders};
 use lock_core::backend::kit::JobKeys;
 use lock_core::backend::{BackendError, LockKey};
 use lock_core::fencing::FencingToken;
@@ -16,8 +11,8 @@ use crate::connections::Route;
 use crate::database::WAITS;
 use crate::listener::payload;
 use crate::row::Row;
+use crate::statement;
 use crate::statement::Argument::{Bytes, Number, Word};
-use crate::statement::{self, Layout};
 
 impl Store {
     pub(crate) async fn force(
@@ -89,33 +84,6 @@ impl Store {
             .database
             .run(Route::Any, &statement::WAKE, arguments)
             .await;
-    }
-
-    pub(crate) async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
-        let layout = self.database.examine().await?;
-        let rows = self
-            .database
-            .run(Route::Any, &statement::DETAILS, vec![key.into()]);
-        let (mut holders, mut waiters) = (Vec::new(), Vec::new());
-        for row in &rows.await? {
-            let (found, now) = (Found::read(row), row.unsigned(5));
-            let at_most = Some(u32::try_from(row.unsigned(4)).unwrap_or(u32::MAX));
-            let passed = Duration::from_micros(now.saturating_sub(row.unsigned(6)));
-            let passed = row.number(6).map(|_| passed);
-            let Some(holder) = found.holder() else {
-                waiters.push(WaiterDetails::new(passed, at_most));
-                continue;
-            };
-            // An exclusive entry stores no grant timestamp, but its token is that timestamp.
-            let age = passed.map(Age::exactly).or(Age::of_token(found.token, now));
-            holders.push(HolderDetails::new(holder, age, at_most));
-        }
-        if holders.is_empty() {
-            let blocked = self.inspect(key).await?.filter(|it| it.blocker().is_some());
-            holders = LockDetails::from_holder(blocked).holders;
-        }
-        let waiters = (layout == Layout::Migrated).then_some(waiters);
-        Ok(LockDetails::new(holders, waiters))
     }
 
     pub(crate) async fn list(

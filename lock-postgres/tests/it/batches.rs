@@ -1,7 +1,9 @@
 //! Requests that are ready together.
 
 use futures_util::future::join_all;
-use lock_core::{Attempt, LockBackend as _, Locks, Ownership};
+use lock_core::{
+    AcquireRequest, Attempt, ForceRelease as _, Holder, LockBackend as _, Locks, Owner, Ownership,
+};
 
 use crate::support::*;
 
@@ -80,4 +82,41 @@ async fn a_row_that_is_locked_neither_fails_nor_splits_its_batch() {
         );
     }
     assert!(server.sql(COMMITS).parse::<u32>().unwrap() <= 10);
+}
+
+#[tokio::test]
+async fn each_read_of_a_batch_has_its_own_result() {
+    let (_server, backend) = server_and_client().await;
+    // Keys occur several times. The lock `n` has `n` holders, and the lock 0 has no row.
+    let numbers = [3, 0, 2, 1, 3, 0, 1];
+    let keys = numbers.map(|number| key(&number.to_string()));
+    for (number, key) in numbers.iter().zip(&keys).take(4) {
+        for _ in 0..*number {
+            let holder = Owner::fresh(Some(key.as_str())).unwrap();
+            let request = AcquireRequest::new(key, &holder, TTL).with_at_most(*number);
+            backend.try_acquire(request).await.unwrap();
+        }
+    }
+    let describe = |holder: Holder| (holder.label.unwrap(), holder.others + 1);
+    let expected = numbers.map(|number| (number > 0).then(|| (number.to_string(), number)));
+    let holders = join_all(keys.iter().map(|key| backend.inspect(key))).await;
+    let holders = holders
+        .into_iter()
+        .map(|holder| holder.unwrap().map(describe));
+    assert_eq!(Vec::from_iter(holders), expected);
+    let locks = join_all(keys.iter().map(|key| backend.details(key))).await;
+    let holders = locks
+        .into_iter()
+        .map(|lock| lock.unwrap().holder().map(describe));
+    assert_eq!(Vec::from_iter(holders), expected);
+}
+
+#[tokio::test]
+async fn a_failed_statement_fails_each_read_of_its_batch() {
+    let (server, backend) = server_and_client().await;
+    server.sql("DROP TABLE fencelock");
+    let notes = ["done1", "done2"].map(|kind| key("job").__helper(kind).unwrap());
+    for holder in join_all(notes.iter().map(|note| backend.inspect(note))).await {
+        assert_says(&holder.unwrap_err(), "fencelock");
+    }
 }

@@ -53,7 +53,8 @@ async fn further_connections_open_under_load_and_close_when_idle() {
         .await
         .unwrap();
     while server.sql(OPEN) != "6" {
-        join_all((0..20).map(|_| backend.inspect(&k))).await;
+        // Unlike reads, these calls share no statement.
+        join_all((0..20).map(|_| backend.end_blocker(&k))).await;
     }
     drop(waiter);
     until(&server, OPEN, "1").await;
@@ -73,7 +74,7 @@ async fn slow_logins_of_optional_connections_are_not_hedged() {
     take(&backend, &k, &me).await;
     proxy.set_handshake_time(TTL);
     let (before, keys) = (proxy.connections(), [&k]);
-    let burst = join_all((0..20).map(|_| backend.inspect(&k)));
+    let burst = join_all((0..20).map(|_| backend.end_blocker(&k)));
     let (_, renewals) = tokio::join!(biased; burst, renew(&backend, &keys, &me));
     assert!(renewals[0].is_ok());
     let wakeups = backend.wakeups().unwrap();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::Moment;
-use lock_core::{Attempt, LockBackend as _, LockKey, Ownership};
+use lock_core::{Attempt, ForceRelease as _, LockBackend as _, LockKey, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::Config;
 use lock_testkit::eventually;
@@ -158,15 +158,16 @@ async fn a_renewal_overtakes_the_calls_that_wait_for_the_connection() {
     proxy.set_handshake_time(TTL);
     proxy.set_delay(50 * MS);
     let finished = std::cell::Cell::new(0);
-    let reads = join_all((0..600).map(async |_| {
-        backend.inspect(&k).await.unwrap();
+    // Unlike reads, these calls share no statement.
+    let calls = join_all((0..600).map(async |_| {
+        backend.end_blocker(&k).await.unwrap();
         finished.set(finished.get() + 1);
     }));
     let renewal = async {
         renew(&backend, &[&k], &me).await.remove(0).unwrap();
         finished.get()
     };
-    let (_, before_renewal) = tokio::join!(biased; reads, renewal);
+    let (_, before_renewal) = tokio::join!(biased; calls, renewal);
     assert!(before_renewal < 400, "{before_renewal} requests came first");
 }
 

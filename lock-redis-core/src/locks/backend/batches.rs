@@ -18,6 +18,7 @@ use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey
 use super::Backend;
 use super::renewals::BY_SLOT;
 use crate::driver::Client;
+use crate::errors::failure::Failure;
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
@@ -158,11 +159,18 @@ impl<C: Client> Backend<C> {
     }
 
     /// The slot that all keys in the batch of `key` must share. `None` if `key` cannot be batched.
-    fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
+    pub(super) fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
         let slot = self.shared_slot(key)?;
         // Without a hash tag, two keys hardly ever have the same slot.
         let has_others = slot == 0 || keys::hash_tag(key.as_str()).is_some();
         (has_others && self.deployment.keeps_keys_together()).then_some(slot)
+    }
+
+    /// Limits later batches to one slot, if the server has rejected one for its several slots.
+    pub(super) fn note_cross_slot(&self, failure: &Failure) {
+        if failure.has_code("CROSSSLOT") {
+            self.grouping.fetch_max(BY_SLOT, Ordering::Relaxed);
+        }
     }
 
     /// Sends one script call for a batch.
@@ -217,9 +225,7 @@ impl<C: Client> Backend<C> {
                 };
             }
             Ok(Err(failure)) => {
-                if failure.has_code("CROSSSLOT") {
-                    self.grouping.fetch_max(BY_SLOT, Ordering::Relaxed);
-                }
+                self.note_cross_slot(&failure);
                 let error = self.request_failed(&failure);
                 // The server may accept separate requests, for example if the user lacks the
                 // permission for only one of the keys.

@@ -10,6 +10,7 @@ use lock_core::backend::{BackendError, LockKey};
 
 use super::Backend;
 use super::queue::from_limit;
+use super::reads::Read;
 use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::{ScriptReply, is_ours};
@@ -25,8 +26,11 @@ impl<C: Client> Backend<C> {
         let (fence, queue) = (self.fence(key)?, self.queue(key)?);
         let mut keys = vec![key.as_str(), &fence];
         keys.extend(queue.as_deref());
-        let args = [if self.has_clock() { "clock" } else { "" }];
-        let reply = self.run_in_order(&scripts::DETAILS, &keys, 2, &args, None);
+        let clock = if self.has_clock() { "clock" } else { "" };
+        let args = [clock];
+        let alone = || self.run_in_order(&scripts::DETAILS, &keys, 2, &args, None);
+        let has_queue = queue.is_some();
+        let reply = self.read(Read::Details { clock, has_queue }, key, alone);
         parse(&reply.await?, &fence)
     }
 }

@@ -6,6 +6,7 @@ mod diagnosis;
 mod facts;
 mod operations;
 mod queue;
+mod reads;
 mod renewals;
 mod reporters;
 mod requests;
@@ -29,6 +30,7 @@ use crate::topology::connection::Attempting;
 use crate::topology::marker::Recovery;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
+use reads::Reads;
 use reporters::Reporters;
 
 /// How long a fencing counter outlives its lock by default.
@@ -64,6 +66,7 @@ pub struct Backend<C: Client> {
     /// the server rejects a shared request.
     grouping: Arc<AtomicU8>,
     batches: Arc<Batches>,
+    reads: Arc<Reads>,
     created: Moment,
 }
 
@@ -80,6 +83,7 @@ impl<C: Client> Clone for Backend<C> {
             is_unordered: Arc::clone(&self.is_unordered),
             grouping: Arc::clone(&self.grouping),
             batches: Arc::clone(&self.batches),
+            reads: Arc::clone(&self.reads),
             ..*self
         }
     }
@@ -129,6 +133,7 @@ impl<C: Client> Backend<C> {
             is_unordered: Arc::default(),
             grouping: Arc::default(),
             batches: Arc::new(Batches::new()),
+            reads: Arc::new(Reads::new(scripts::MAX_TOGETHER)),
             created: Moment::now(),
         }
     }
@@ -245,6 +250,7 @@ impl<C: Client> Backend<C> {
             .with_unqueued_waiters(true)
             .with_shared(self.has_clock())
             .with_counted(self.has_clock())
+            .with_batched_reads(!self.is_native())
             .with_role(!self.is_native())
     }
 

@@ -11,6 +11,7 @@ use lock_core::fencing::{FencingRange, MAX_TOKENS};
 
 use super::Backend;
 use super::queue::{QueuedWaiter, limit_of};
+use super::reads::Read;
 use crate::driver::Client;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
 use crate::locks::arguments::{argument, milliseconds};
@@ -168,7 +169,8 @@ impl<C: Client> Backend<C> {
             return boxed(native.inspect(key.as_str())).await;
         }
         let keys = [key.as_str(), &fence];
-        let reply = self.run(&scripts::INSPECT, &keys, &[]).await?;
+        let alone = || self.run(&scripts::INSPECT, &keys, &[]);
+        let reply = self.read(Read::Holder, key, alone).await?;
         match ScriptReply::parse(&reply, &fence)? {
             ScriptReply::Busy(holder) => Ok(Some(holder)),
             ScriptReply::Owner(Ownership::Absent) => Ok(None),

@@ -1,20 +1,19 @@
--- Reads: MIN_ARRIVAL, busy, call, clock, each_holder, refusal, reply_or_error.
+-- Reads: MIN_ARRIVAL, busy, call, clock, each_holder, read_each, refusal.
 -- Sets: nothing.
 --
--- Returns the holders and the waiters of a lock. Reads only. KEYS: lock, fencing counter, and
--- perhaps the wait queue. ARGV: 'clock' if the script may read the server's clock.
+-- Returns the holders and the waiters of each lock. Reads only. KEYS: see read_each.lua. ARGV:
+-- 'clock' if the script may read the server's clock; the number of locks, if there are several.
 --
--- Returns `details NOW HOLDERS WAITERS ITEM..`: the time (us) or 0, how many further holders there
--- are, and how many further waiters, or -1 if the queue is not known. An item is a reply busy with
--- the holder's limit behind it, or `waiter LIMIT ARRIVAL`.
-local lock, counter_key, queue = KEYS[1], KEYS[2], KEYS[3]
+-- The reply for a lock is `details NOW HOLDERS WAITERS ITEM..`: the time (us) or 0, how many
+-- further holders there are, and how many further waiters, or -1 if the queue is not known. An item
+-- is a reply busy with the holder's limit behind it, or `waiter LIMIT ARRIVAL`.
 local may_read_clock = ARGV[1] == 'clock'
 
 -- The server does nothing else while it looks at the holders and waiters.
 local MAX_LISTED = 1000
 
 -- The waiters that are alive, and how many were not looked at. queue.lua describes the queue.
-local function each_waiter()
+local function each_waiter(queue)
   if refusal('ZRANGEBYSCORE', queue, 0, 0) then return end
   local ms, waiters = clock(), {}
   local found =
@@ -29,7 +28,7 @@ local function each_waiter()
   return waiters, math.floor(call('ZCARD', queue) / 2) - MAX_LISTED
 end
 
-local function details()
+local function details(lock, counter_key, queue)
   local held, reply = busy(lock, counter_key), {'details', 0, 0, -1}
   if held[1] == 'busy' then
     local holders, is_set = each_holder(lock, held, MAX_LISTED)
@@ -47,7 +46,7 @@ local function details()
     if ok then reply[2] = math.floor(us) end
   end
   if queue then
-    local ok, waiters, more = pcall(each_waiter)
+    local ok, waiters, more = pcall(each_waiter, queue)
     if ok and waiters then
       reply[4] = more
       for _, waiter in ipairs(waiters) do reply[#reply + 1] = waiter end
@@ -56,4 +55,4 @@ local function details()
   return reply
 end
 
-return reply_or_error(details)
+return read_each(tonumber(ARGV[2] or 1), details)

@@ -1,7 +1,5 @@
--- Reads: busy, reply_or_error.
+-- Reads: busy, read_each.
 -- Sets: nothing.
 --
--- Returns the holder of a lock. Reads only. KEYS: lock, fencing counter.
-local lock, counter_key = KEYS[1], KEYS[2]
-
-return reply_or_error(busy, lock, counter_key)
+-- Returns the holder of each lock. Reads only. KEYS: locks, then their fencing counters.
+return read_each(math.floor(#KEYS / 2), busy)

@@ -11,6 +11,7 @@
 --   unordered REPLY          the user may not use the wait queue
 --   renewed LETTERS REPLY..  see reply_for_each
 --   released LETTERS REPLY.. the same
+--   each REPLY..             see read_each.lua
 --   conflict TYPE            the key holds a value that is not a lock
 --   counter WHAT             the fencing counter cannot count
 --   unnumbered               granted earlier, but the counter is gone

@@ -84,8 +84,8 @@ scripts! {
     /// KEYS: lock, fencing counter. ARGV: owner.
     SETTLE: "constants", "prelude", "settle";
 
-    /// KEYS: lock, fencing counter.
-    INSPECT: "constants", "prelude", "counter", "busy", "inspect";
+    /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters.
+    INSPECT: "constants", "prelude", "counter", "busy", "read_each", "inspect";
 
     /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
     /// counter is kept (ms) or nothing.
@@ -95,8 +95,9 @@ scripts! {
     /// and a label, a token.
     FORCE_IF: "constants", "prelude", "counter", "busy", "data", "each_holder", "force_if";
 
-    /// KEYS: lock, fencing counter, optionally the wait queue. ARGV: `clock` or nothing.
-    DETAILS: "constants", "prelude", "counter", "busy", "each_holder", "details";
+    /// KEYS: as for `INSPECT`, then optionally the wait queues. ARGV: `clock` or nothing, and the
+    /// number of locks if there are several.
+    DETAILS: "constants", "prelude", "counter", "busy", "each_holder", "read_each", "details";
 
     /// KEYS: a helper key that never exists. No arguments.
     ROLE: "info", "role";
@@ -108,8 +109,9 @@ scripts! {
     MARKER: "info", "marker";
 }
 
-/// How many locks one call acquires or releases. A larger batch would barely reduce the server's
-/// cost per lock. With several calls, the client handles one reply while the server runs the next.
+/// How many locks one call acquires, releases or reads. A larger batch would barely reduce the
+/// server's cost per lock. With several calls, the client handles one reply while the server runs
+/// the next.
 pub(crate) const MAX_TOGETHER: usize = 24;
 
 /// How many locks one call renews. The call blocks the server for less than a millisecond.

@@ -12,6 +12,7 @@ mod managed;
 mod mistakes;
 mod proxied;
 mod queue;
+mod reads;
 mod recovery;
 mod runtimes;
 pub mod scale;

@@ -16,6 +16,7 @@ use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::Caller;
 use crate::runtime::yielding::let_ready_tasks_run;
 use crate::types::error::BackendError;
+use crate::types::key::LockKey;
 
 /// How many times a growing batch yields to let ready tasks run. On a multi-threaded runtime, one
 /// yield does not reach all of them.
@@ -75,6 +76,13 @@ impl PendingRequest<'_> {
     #[must_use]
     pub const fn is_alone(&self) -> bool {
         self.is_alone
+    }
+
+    /// Whether a read of `key` should join a batch. A job reads several notes concurrently, so the
+    /// read of a helper key joins one even if it is the first.
+    #[must_use]
+    pub fn expects_other_reads(&self, key: &LockKey) -> bool {
+        !self.is_alone || key.__is_helper()
     }
 }
 

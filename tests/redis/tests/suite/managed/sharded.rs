@@ -159,6 +159,23 @@ async fn locks_that_are_taken_at_once_are_on_their_servers() {
     }
 }
 
+/// A script for several notes would miss those on the other server, and a job would run twice.
+#[tokio::test]
+async fn concurrent_reads_find_the_notes_on_both_servers() {
+    let shards = Shards::start();
+    let backend = connected(&shards.url).await;
+    let notes = ["done1", "done2", "done3"].map(|kind| key("job").__helper(kind).unwrap());
+    for note in &notes {
+        take(&backend, note, &owner()).await;
+    }
+    // The first time, the client does not know yet that there is a proxy.
+    for _ in 0..3 {
+        for holder in join_all(notes.iter().map(|note| backend.inspect(note))).await {
+            assert!(holder.unwrap().is_some());
+        }
+    }
+}
+
 /// The first key of every script is the lock's own.
 #[tokio::test]
 async fn all_calls_reach_the_server_of_the_lock() {
