@@ -195,7 +195,7 @@ mod tests {
     #[test]
     fn advice_for_a_restart_names_the_loss_of_data() {
         for name in ["a_lock_outlives_a_restart", "tokens_rise_across_a_restart"] {
-            let case = CASES.iter().find(|case| case.test == name).unwrap();
+            let case = CASES.iter().find(|case| case.name == name).unwrap();
             for is_record_store in [false, true] {
                 let advice = advice(&case.path(), is_record_store).unwrap();
                 assert!(advice.contains("loses its data"), "{advice}");

@@ -3,44 +3,26 @@
 use std::fmt;
 
 use crate::ability::Ability;
-use crate::former_names::both_names;
 use crate::gap::Gap;
 
-/// One conformance case: `promise::test` in [`cases`](crate::cases). It prints itself as
-/// `promise::name`.
+/// One conformance case: `promise::name` in [`cases`](crate::cases). It prints itself as that path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Case {
     /// The module, which is named after the promise.
     pub promise: &'static str,
-    /// The name by which programs find the case. It never changes, and also names the function.
+    /// The name of the function, and of its test.
     pub name: &'static str,
-    /// The name in the documentation and in the output of tests. For some cases it is clearer than
-    /// [`name`](Self::name).
-    pub test: &'static str,
     /// What the store and its fixture must support.
     pub needs: &'static [Gap],
 }
 
 impl Case {
-    /// For the macros. [`CASES`](crate::CASES) lists all cases.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn new(promise: &'static str, name: &'static str, needs: &'static [Gap]) -> Self {
-        let (name, test) = both_names(name);
-        Self {
-            promise,
-            name,
-            test,
-            needs,
-        }
-    }
-
-    /// `promise::test`: the path of the function, and of the test that
-    /// [`conformance!`](crate::conformance) creates.
+    /// `promise::name`: the path of the function, and of the test that
+    /// [`backend_tests!`](crate::backend_tests) creates.
     #[must_use]
     pub fn path(&self) -> String {
-        format!("{}::{}", self.promise, self.test)
+        self.to_string()
     }
 
     /// The ability that the fixture must declare in [`Fixture::ALSO`](crate::Fixture::ALSO) for the
@@ -64,3 +46,15 @@ impl fmt::Display for Case {
         write!(f, "{}::{}", self.promise, self.name)
     }
 }
+
+/// One element of the list in `list.rs` as a [`Case`].
+macro_rules! case {
+    ($promise:ident $case:ident $([$($need:ident)+])?) => {
+        $crate::case::Case {
+            promise: stringify!($promise),
+            name: stringify!($case),
+            needs: &[$($($crate::gap::Gap::$need),+)?],
+        }
+    };
+}
+pub(crate) use case;

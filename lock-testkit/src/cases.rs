@@ -42,8 +42,9 @@
 //! | nothing is left in the server | only a store's own tests can look into its server; [`scale`] has the soak test |
 //! | a process forks without `exec` | that needs `unsafe` in Rust; [`processes`] starts separate processes |
 
+use crate::case::{Case, case};
 #[cfg(doc)]
-use crate::{Case, Fixture};
+use crate::fixture::Fixture;
 use hooks::*;
 use sizes::*;
 pub(crate) use sizes::{affordable, case_timeout, scaled};
@@ -78,55 +79,15 @@ mod sizes;
 pub(crate) mod steps;
 pub mod waiting;
 
-/// Passes the list of the [conformance cases](crate::cases) to a macro.
-///
-/// `for_each_case!([path::to::callback] arguments)` expands to:
-///
-/// ```text
-/// path::to::callback! { [arguments] promise { case case [Need Need] .. } promise { .. } .. }
-/// ```
-///
-/// A need is a [`Gap`](crate::Gap) that the fixture must not declare for the case to run. Some
-/// cases also need an [`Ability`](crate::Ability) that it must declare.
-#[macro_export]
-macro_rules! for_each_case {
-    ([$($callback:tt)+] $($arguments:tt)*) => {
-        $crate::__cases! { [$crate::__conformance_cases] [$($callback)+] [$($arguments)*] }
-    };
-}
-
-/// Passes on the first section of the list, without its tags.
-#[doc(hidden)]
-#[macro_export]
-macro_rules! __conformance_cases {
-    ([[$($callback:tt)+] $arguments:tt] conformance { $($promise:ident {
+macro_rules! conformance_cases {
+    ([] conformance { $($promise:ident {
         $($case:ident $([$($need:ident)+])? $(($($tag:ident)+))?)*
     })* } $($other_sections:tt)*) => {
-        $($callback)+! { $arguments $($promise { $($case $([$($need)+])?)* })* }
+        /// The [conformance cases](crate::cases), with their needs.
+        pub const CASES: &[Case] = &[$($(case!($promise $case $([$($need)+])?),)*)*];
     };
 }
-
-/// One element of [`for_each_case!`] as a [`Case`](crate::Case).
-#[doc(hidden)]
-#[macro_export]
-macro_rules! case {
-    ($promise:ident $case:ident $([$($need:ident)+])?) => {
-        $crate::Case::new(
-            stringify!($promise),
-            stringify!($case),
-            &[$($($crate::Gap::$need),+)?],
-        )
-    };
-}
-
-macro_rules! list {
-    ([] $($promise:ident { $($case:ident $([$($need:ident)+])?)* })*) => {
-        /// All cases, with their needs.
-        pub const CASES: &[$crate::Case] =
-            &[$($($crate::case!($promise $case $([$($need)+])?)),*),*];
-    };
-}
-for_each_case! { [list] }
+crate::__cases! { [conformance_cases] }
 
 #[cfg(test)]
 mod tests {
@@ -152,11 +113,9 @@ mod tests {
         }
     }
 
-    /// A test finds its case by one name, and a program by the other.
     #[test]
     fn no_name_is_used_twice() {
         let names: HashSet<_> = CASES.iter().map(|case| case.name).collect();
-        let tests: HashSet<_> = CASES.iter().map(|case| case.test).collect();
-        assert_eq!((names.len(), tests.len()), (CASES.len(), CASES.len()));
+        assert_eq!(names.len(), CASES.len());
     }
 }

@@ -124,7 +124,7 @@ impl ChildProcesses {
         let address = address.unwrap_or_else(|| panic!("{}", Gap::Processes.advice()));
         let test = CURRENT_TEST
             .get()
-            .expect("cases with several processes run only through `conformance!`");
+            .expect("cases with several processes run only through `backend_tests!`");
         let directory = TempDir::with_prefix("fencelock-case-").expect("a directory can be made");
         fs::write(address_file(directory.path()), address).expect("a file can be written");
         let start = |number: usize| {

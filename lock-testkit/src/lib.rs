@@ -85,7 +85,7 @@
 //! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
 //!   optional methods for operators. Their cases run only if the fixture declares it, and are
 //!   skipped otherwise.
-//! - [`extended`] has opt-in cases that each new store should run, such as the model.
+//! - [`extended`] compares a store with the model, and tests its reads, listings and clock.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
 //!   connections, dead addresses, a failover, a new password, late copies, and high latency.
 //! - [`Scripted`] is an in-memory backend for tests in virtual time. The test decides which calls
@@ -238,7 +238,6 @@ mod eventually;
 pub mod extended;
 mod faulty;
 mod fixture;
-mod former_names;
 mod gap;
 mod held_locks;
 mod history;

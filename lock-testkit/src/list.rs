@@ -3,8 +3,8 @@
 /// Passes all cases to a macro, as `[arguments] section { group { case [Need] (Tag) .. } .. } ..`.
 ///
 /// A need is a [`Gap`](crate::Gap) that the store must not have. `table.rs` describes the sections,
-/// and `tag.rs` the tags. A new case that an existing store could fail belongs in a group of
-/// `opt_in`, or in a new group of `operations`.
+/// and `tag.rs` the tags. A new case belongs in the group of its promise, and then runs on every
+/// store.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __cases {

@@ -7,7 +7,6 @@
 /// | `backend_tests!(fixture = T)` | [`Fixture`](crate::Fixture) | each promise of the [conformance cases](crate::cases); [`extended`](crate::extended); and `in_a_busy_client`, which repeats the cases of losses and releases while the client uses other locks |
 /// | `backend_tests!(deployment = T)` | [`Deployment`](crate::deployment::Deployment) | all [deployment topics](crate::deployment) |
 /// | `backend_tests!(server = T)` | [`TcpFixture`](crate::TcpFixture) | those of a fixture; `contract`, which checks the store of a `RecordBackend`; and `network`: the topics `interruptions`, `connections`, `late_copies`, `distance`, `slowness`, `capacity` and `silence` |
-/// | `backend_tests!(T)` | the same | the same, without `in_a_busy_client` and future groups |
 ///
 /// Each call needs its own module. To run some groups in another test target, or with another type,
 /// name them after `except` in one call, and after `only` in another:
@@ -17,8 +16,7 @@
 /// backend_tests!(deployment = WithStandby, only failover, demotion);
 /// ```
 ///
-/// The name `conformance` stands for all promises, and `opt_in` for `in_a_busy_client` and future
-/// groups of a fixture.
+/// The name `conformance` stands for all promises, and `opt_in` for `in_a_busy_client`.
 ///
 /// A `TcpFixture` declares no gaps. The kit takes them from the backend's capabilities, and tries
 /// each hook once. Its last test, `what_was_not_tested`, prints what to add for the other cases.
@@ -26,7 +24,7 @@
 /// Except for a deployment, the test `report` lists which cases apply. Run it with `--nocapture`.
 /// A failed test prints the rule that it checks, and the usual cause.
 ///
-/// **Warning:** A later version of this crate may add cases that your store fails.
+/// A later version of this crate may add cases that your store fails.
 #[macro_export]
 macro_rules! backend_tests {
     (fixture = $fixture:ty $(, $($selection:tt)+)?) => {
@@ -55,29 +53,6 @@ macro_rules! backend_tests {
         $crate::__tests! {
             run_on_server [contract conformance extended opt_in network] $($($selection)+)?
         }
-    };
-    ($fixture:ty) => {
-        $crate::backend_tests! { server = $fixture, except opt_in }
-    };
-}
-
-/// Like [`backend_tests!`] for a [`Fixture`](crate::Fixture), with only the
-/// [conformance cases](crate::cases). Use it once per module.
-#[macro_export]
-macro_rules! conformance {
-    ($fixture:ty) => {
-        type FixtureUnderTest = $fixture;
-        $crate::backend_tests! { fixture = FixtureUnderTest, only conformance }
-    };
-}
-
-/// Like [`backend_tests!`] for a [`Deployment`](crate::deployment::Deployment), with only these
-/// [topics](crate::deployment). Use it once per module.
-#[macro_export]
-macro_rules! deployment_cases {
-    ($deployment:ty: $($topic:ident),+ $(,)?) => {
-        type DeploymentUnderTest = $deployment;
-        $crate::backend_tests! { deployment = DeploymentUnderTest, only $($topic),+ }
     };
 }
 

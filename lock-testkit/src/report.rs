@@ -88,7 +88,7 @@ impl fmt::Display for Report {
                 writeln!(f, "**skipped**: the store is not available |")?;
             } else if self.too_heavy.contains(case) {
                 writeln!(f, "**skipped**: a heavy case |")?;
-            } else if case.test == "a_lock_stays_held_while_its_holder_computes" {
+            } else if case.name == "a_lock_stays_held_while_its_holder_computes" {
                 writeln!(f, "only with `Capabilities::any_runtime` |")?;
             } else if lacks.is_empty() {
                 writeln!(f, "tested |")?;

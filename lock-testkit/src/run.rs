@@ -38,8 +38,8 @@ impl Case {
 /// Runs one case on its own runtime, or prints to stderr why it is skipped. A case of an
 /// [`Ability`](crate::Ability) that the fixture does not declare does nothing.
 ///
-/// [`conformance!`](crate::conformance) does this for each case. Cases with several processes run
-/// only there.
+/// [`backend_tests!`](crate::backend_tests) does this for each case. Cases with several processes
+/// run only there.
 ///
 /// # Panics
 ///

@@ -8,10 +8,9 @@
 //! | `network` | a server and a client |
 //! | `operations` | further hooks of a deployment |
 
-use crate::case::Case;
+use crate::case::{Case, case};
 use crate::deployment::Servers;
 use crate::erased::Erased;
-use crate::former_names::is_same;
 use crate::runner::Body;
 
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +31,7 @@ pub(crate) struct Row {
 pub(crate) fn find(path: &str) -> Option<&'static Row> {
     let end = path.rsplit("::").take(2);
     ROWS.iter()
-        .find(|row| end.clone().eq([row.case.test, row.case.promise]))
+        .find(|row| end.clone().eq([row.case.name, row.case.promise]))
 }
 
 /// Like [`find`], for a case that must exist.
@@ -56,6 +55,11 @@ pub const fn is_group(name: &str, sections: &[&str]) -> bool {
     is_group(name, other_sections)
 }
 
+/// `==` is not `const`. All names are in lower case.
+const fn is_same(a: &str, b: &str) -> bool {
+    a.as_bytes().eq_ignore_ascii_case(b.as_bytes())
+}
+
 macro_rules! function {
     (contract $group:ident $case:ident) => { Function::Contract };
     (network $group:ident $case:ident) => { function!(operations $group $case) };
@@ -77,7 +81,7 @@ macro_rules! table {
         const GROUPS: &[(&str, &str)] = &[$($((stringify!($section), stringify!($group)),)*)*];
 
         pub(crate) static ROWS: &[Row] = &[$($($(Row {
-            case: crate::case!($group $case $([$($need)+])?),
+            case: case!($group $case $([$($need)+])?),
             // The unit tests run no case, and are compiled faster without them.
             function: if cfg!(test) { Function::Contract } else { function!($section $group $case) },
         },)*)*)*];

@@ -1,6 +1,6 @@
 //! The tags in the list of cases. They decide which runs have a case, and which cases run together.
 
-use crate::case::Case;
+use crate::case::{Case, case};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Tag {
@@ -16,7 +16,7 @@ pub(crate) enum Tag {
 impl Case {
     pub(crate) fn has_tag(&self, tag: &Tag) -> bool {
         TAGS.iter()
-            .find(|(case, _)| case.promise == self.promise && case.test == self.test)
+            .find(|(case, _)| case.promise == self.promise && case.name == self.name)
             .is_some_and(|(_, tags)| tags.contains(tag))
     }
 }
@@ -26,7 +26,7 @@ macro_rules! tags {
         $($case:ident $([$($need:ident)+])? $(($($tag:ident)+))?)*
     })* })*) => {
         static TAGS: &[(Case, &[Tag])] = &[$($($(
-            (crate::case!($group $case), &[$($(Tag::$tag),+)?]),
+            (case!($group $case), &[$($(Tag::$tag),+)?]),
         )*)*)*];
     };
 }

@@ -27,7 +27,7 @@ fn with_variables(variables: &[(&str, &str)], test: impl FnOnce()) {
 }
 
 fn run<F: Fixture>(name: &str) {
-    let case = CASES.iter().find(|case| case.test == name).unwrap();
+    let case = CASES.iter().find(|case| case.name == name).unwrap();
     case.run::<F>();
 }
 

@@ -318,5 +318,3 @@ pub async fn a_storm_of_timeouts_leaves_nothing_behind<F: Fixture>(fixture: F) {
     assert!(last.is_held());
     refused(&oracle, &key, &owner()).await;
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] cancellation);

@@ -154,5 +154,3 @@ pub async fn no_guard_and_no_error_prints_an_owner<F: Fixture>(fixture: F) {
         assert!(!printed.contains(token), "an owner is printed: {printed}");
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] errors);

@@ -382,5 +382,3 @@ pub(super) async fn assert_guard_is_stale(guard: LockGuard) {
     let found = guard.release().await;
     assert!(found.is_err(), "the release returned {found:?}");
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] expiry);

@@ -359,5 +359,3 @@ async fn resending<F: Fixture>(fixture: &F) -> (Faulty<F::Backend>, Locks) {
     let locks = Locks::new(client.clone()).with_prefix(fixture.prefix());
     (client, locks.with_op_timeout(ANSWER))
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] faults);

@@ -216,5 +216,3 @@ pub async fn a_guard_that_is_extended_keeps_its_token<F: Fixture>(fixture: F) {
         guard.release().await.expect("the release succeeds");
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] fencing);

@@ -195,5 +195,3 @@ pub(super) async fn force(operator: &dyn ForceRelease, key: &LockKey) -> Option<
     let forced = operator.force_release(key).await;
     forced.expect("an operator's request gets a response")
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] force);

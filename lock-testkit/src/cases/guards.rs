@@ -323,5 +323,3 @@ fn assert_lost(result: Result<(), LockError>, key: &LockKey) {
         other => panic!("the lock was lost, and `with` returned {other:?}"),
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] guards);

@@ -458,5 +458,3 @@ pub async fn locks_work_on_a_runtime_with_one_thread<F: Fixture>(fixture: F) {
     });
     thread.await.expect("the task did not panic");
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] lifecycle);

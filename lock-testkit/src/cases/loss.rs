@@ -136,5 +136,3 @@ fn hold_back_renewals<B>(client: &Faulty<B>) {
     let error = BackendError::transient("renewals are held back");
     client.on(Op::Renew).always(Effect::FailBefore(error));
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] loss);

@@ -227,5 +227,3 @@ pub async fn guards_of_nearly_equal_names_are_held_side_by_side<F: Fixture>(fixt
         assert_eq!(loss_of(guard.release().await), None, "{key}");
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] names);

@@ -249,5 +249,3 @@ pub async fn tokens_rise_across_a_restart<F: Fixture>(fixture: F) {
         restart(&fixture).await;
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] outages);

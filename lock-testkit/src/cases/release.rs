@@ -121,5 +121,3 @@ pub async fn a_grant_with_too_little_validity_is_released<F: Fixture>(fixture: F
     })
     .await;
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] release);

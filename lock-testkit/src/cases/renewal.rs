@@ -556,5 +556,3 @@ async fn assert_stays_away<F: Fixture>(
         assert!(is_free(client, key).await, "a renewal recreated {key}");
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] renewal);

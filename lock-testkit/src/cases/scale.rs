@@ -266,5 +266,3 @@ impl<B> Worker<B> {
         self.client.on(op).next(effect);
     }
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] scale);

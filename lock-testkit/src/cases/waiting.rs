@@ -557,5 +557,3 @@ pub(crate) async fn take_and_release<F: Fixture>(
     take(fixture, client, key, &owner, HOLD).await;
     assert_eq!(release(client, key, &owner).await, Ownership::Held);
 }
-
-crate::former_names::former_names!([crate::former_names::aliases] waiting);

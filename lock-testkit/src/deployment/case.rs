@@ -12,27 +12,9 @@ use crate::table::{self, Function, ROWS, Row};
 pub struct Case(&'static Row);
 
 impl Case {
-    /// The cases of the topics `connections`, `addresses`, `failover`, `passwords`, `late_copies`
-    /// and `distance`.
-    pub fn all() -> impl Iterator<Item = Self> {
-        let topics = "connections addresses failover passwords late_copies distance";
-        topics.split(' ').flat_map(Self::of_topic)
-    }
-
-    /// The cases of the topics `slowness` and `refusals`.
-    pub fn opt_in() -> impl Iterator<Item = Self> {
-        Self::of_topic("slowness").chain(Self::of_topic("refusals"))
-    }
-
     /// The cases of every topic.
-    ///
-    /// **Warning:** A later version may add cases that your store fails.
     pub fn of_every_topic() -> impl Iterator<Item = Self> {
         ROWS.iter().filter_map(Self::of_row)
-    }
-
-    fn of_topic(topic: &str) -> impl Iterator<Item = Self> {
-        Self::of_every_topic().filter(move |Self(row)| row.case.promise == topic)
     }
 
     fn of_row(row: &'static Row) -> Option<Self> {

@@ -1,8 +1,7 @@
-//! Further conformance cases. They are opt-in, so that a store that passes
-//! [`conformance!`](crate::conformance) also passes with later versions of this crate. Run them
-//! with [`backend_tests!`](crate::backend_tests). Each panics if the store fails it.
+//! Conformance cases that compare a store with the model, or that test its reads, listings,
+//! versions and clock. Run them with [`backend_tests!`](crate::backend_tests). Each panics if the
+//! store fails it.
 
-mod macros;
 mod model;
 mod steps;
 
@@ -13,8 +12,6 @@ use lock_core::{
     Attempt, BackendErrorKind, LockBackend as _, LockKey, Ownership, Renew, RenewRequest,
 };
 
-#[doc(hidden)]
-pub use self::macros::__run;
 pub use self::model::random_requests_get_the_answers_of_the_model;
 use crate::cases::steps::{HOLD, attempt, eventually, key, owner, release, take};
 use crate::child_processes::{ChildContext, ChildProcesses};

@@ -41,7 +41,7 @@ pub(super) fn lack(profile: &Profile, case: &Case) -> Option<Lack> {
     if let Some(ability) = case.ability().filter(is_missing) {
         return Some(lack_of_ability(ability));
     }
-    let (what, remedy) = match (case.promise, case.test) {
+    let (what, remedy) = match (case.promise, case.name) {
         ("contract", _) if !profile.is_record_store => (
             "`RecordBackend`",
             "if your backend wraps one, call its `check_contract` in a test",

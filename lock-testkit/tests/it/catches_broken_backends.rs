@@ -191,7 +191,7 @@ impl<const PAUSED: bool> Fixture for Slow<PAUSED> {
 
 fn assert_resend_is_caught<F: Fixture>(flaw: Flaw) {
     let name = "a_request_is_not_repeated_after_its_connection_was_cut";
-    let case = CASES.iter().find(|case| case.test == name).unwrap();
+    let case = CASES.iter().find(|case| case.name == name).unwrap();
     FLAW.set(flaw);
     let panic = catch_unwind(|| case.run::<F>()).unwrap_err();
     let panic = panic.downcast::<&str>().unwrap();
@@ -230,7 +230,7 @@ impl Fixture for Distant {
 #[test]
 fn a_starved_waiter_is_caught_at_high_latency_too() {
     let name = "a_waiter_is_served_beside_a_greedy_one";
-    let case = CASES.iter().find(|case| case.test == name).unwrap();
+    let case = CASES.iter().find(|case| case.name == name).unwrap();
     case.run::<Distant>();
     FLAW.set(FavoursTheLastHolder);
     let panic = catch_unwind(|| case.run::<Distant>()).unwrap_err();
@@ -265,5 +265,5 @@ fn every_case_catches_something() {
 }
 
 mod no_flaw {
-    lock_testkit::conformance!(super::BrokenStore);
+    lock_testkit::backend_tests!(fixture = super::BrokenStore, only conformance);
 }

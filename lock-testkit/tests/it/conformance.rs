@@ -113,12 +113,11 @@ fn refuse_all(store: &Scripted) {
 }
 
 mod observed {
-    lock_testkit::conformance!(super::Watched);
+    lock_testkit::backend_tests!(fixture = super::Watched, only conformance);
 }
 
 mod near {
-    lock_testkit::conformance!(super::Honest<0>);
-    lock_testkit::extended_conformance!(super::Honest<0>);
+    lock_testkit::backend_tests!(fixture = super::Honest<0>, only conformance, extended);
 }
 
 mod far {

@@ -108,7 +108,7 @@ impl Fixture for SlowToStart {
 }
 
 fn case(name: &str) -> Case {
-    *CASES.iter().find(|case| case.test == name).unwrap()
+    *CASES.iter().find(|case| case.name == name).unwrap()
 }
 
 /// The panic message of `run`.
@@ -119,7 +119,7 @@ fn panic_message(run: impl FnOnce()) -> String {
 
 /// All cases that need no gap pass.
 mod least {
-    lock_testkit::conformance!(super::Least<true>);
+    lock_testkit::backend_tests!(fixture = super::Least<true>, only conformance);
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn an_ability_that_is_declared_and_lacking_fails_with_advice() {
     }
 }
 
-/// The store of this fixture has shared locks. Fixtures without `ALSO` pass as before.
+/// The store of this fixture has shared locks.
 #[test]
 fn an_ability_that_is_not_declared_is_not_tested() {
     run_case(
@@ -193,24 +193,6 @@ fn a_declared_gap_that_is_none_fails() {
         );
     });
     assert!(message.contains("Gap::Evict"), "{message}");
-}
-
-#[test]
-fn a_renamed_case_works_by_its_former_name_and_is_listed_once() {
-    let former = lock_testkit::case!(lifecycle a_declared_gap_is_one);
-    assert_eq!(former, case("declared_gaps_match_what_the_store_lacks"));
-    assert_eq!(former.to_string(), "lifecycle::a_declared_gap_is_one");
-    let listed = CASES
-        .iter()
-        .filter(|case| case.name == "a_declared_gap_is_one");
-    assert_eq!(listed.collect::<Vec<_>>(), [&former]);
-    former.run::<Least<true>>();
-    let message = panic_message(|| {
-        run_case::<Forgetful, _>(former, cases::lifecycle::a_declared_gap_is_one);
-    });
-    assert!(message.contains("Gap::Evict"), "{message}");
-    let report = Report::of::<Least<true>>().to_string();
-    assert!(report.contains(&former.path()) && !report.contains(former.name));
 }
 
 #[test]
@@ -302,7 +284,7 @@ fn hooks(case: &Case) -> Vec<Gap> {
         case.promise
     );
     let source = std::fs::read_to_string(file).unwrap();
-    let start = format!("pub async fn {}<", case.test);
+    let start = format!("pub async fn {}<", case.name);
     let (_, body) = source.split_once(&start).unwrap();
     let (body, _) = body.split_once("\n}\n").unwrap();
     let is_name = |c: char| c.is_ascii_alphanumeric() || c == '_';

@@ -78,5 +78,5 @@ impl Fixture for Blocking {
 }
 
 mod conformance {
-    lock_testkit::conformance!(super::Blocking);
+    lock_testkit::backend_tests!(fixture = super::Blocking, only conformance);
 }

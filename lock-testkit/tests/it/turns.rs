@@ -27,7 +27,7 @@ impl<const PAUSED: bool> Fixture for Store<PAUSED> {
 
 /// Runs `body` in the place of the case `name`.
 fn run<const PAUSED: bool>(name: &str, body: impl FnOnce()) {
-    let case = CASES.iter().find(|case| case.test == name).unwrap();
+    let case = CASES.iter().find(|case| case.name == name).unwrap();
     run_case(*case, async |_: Store<PAUSED>| body());
 }
 

@@ -72,7 +72,7 @@ fn a_slow_store_gets_all_rounds() {
         let name = "tokens_rise_over_a_thousand_grants";
         CASES
             .iter()
-            .find(|it| it.test == name)
+            .find(|it| it.name == name)
             .unwrap()
             .run::<Distant>();
     };
