@@ -499,7 +499,7 @@ fn a_lock_can_have_several_holders() {
     assert!(reader.try_acquire().unwrap_err().is_busy());
     writing.release().unwrap();
 
-    let two = locks.lock("b").at_most(2);
+    let two = locks.lock("b").permits(2);
     let permits = [two.acquire(), two.acquire()].map(Result::unwrap);
     assert!(two.try_acquire().unwrap_err().is_busy());
     for permit in permits {

@@ -86,7 +86,7 @@ async fn readers_are_back_at_their_rate_after_a_writer() {
 async fn a_semaphore_with_a_queue_keeps_its_places_in_use() {
     for (processes, users) in [(1, 60), (6, 60), (60, 60), (3, 600)] {
         let store = MemoryBackend::new();
-        let locks = (0..processes).map(|_| distant(&store, 5 * MS).at_most(50));
+        let locks = (0..processes).map(|_| distant(&store, 5 * MS).permits(50));
         let users = Users::start(&locks.collect::<Vec<_>>(), users, 200 * MS);
         sleep(SECOND).await;
         // Five grants a second keep one place in use.
@@ -102,7 +102,7 @@ async fn the_waiters_of_a_process_cost_requests_by_their_grants() {
         let store = MemoryBackend::new();
         let writer = distant(&store, MS).acquire().await.unwrap();
         let client = Faulty::around(store.client()).with_latency(MS);
-        let lock = Locks::new(client.clone()).lock("k").at_most(at_most);
+        let lock = Locks::new(client.clone()).lock("k").permits(at_most);
         let (mut tasks, served) = (JoinSet::new(), Arc::default());
         for n in 0..TASKS {
             tasks.spawn(take_turn(
@@ -138,7 +138,7 @@ async fn readers_and_writers_of_one_process_are_served_in_order() {
             for kind in kinds.chars() {
                 let lock = match kind {
                     'r' => lock.clone().shared(),
-                    's' => lock.clone().at_most(2),
+                    's' => lock.clone().permits(2),
                     _ => lock.clone(),
                 };
                 tasks.spawn(take_turn(lock, kind, Arc::clone(&served)));
@@ -211,7 +211,7 @@ async fn waiters_of_all_kinds_that_are_cancelled_at_random_stall_no_other() {
         let (mut tasks, served) = (JoinSet::new(), Arc::default());
         for _ in 0..200 {
             let at_most = random.choice([1, 3, 40, UNLIMITED, UNLIMITED]).unwrap();
-            let lock = random.choice(&processes).unwrap().clone().at_most(at_most);
+            let lock = random.choice(&processes).unwrap().clone().permits(at_most);
             let turn = take_turn(lock, (), Arc::clone(&served));
             let (start, cancel) = (random.u32(..100) * MS, random.u32(..300) * MS);
             let is_cancelled = random.bool();

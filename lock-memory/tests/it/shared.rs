@@ -84,7 +84,7 @@ async fn each_holder_has_its_own_expiry() {
 #[tokio::test(start_paused = true)]
 async fn the_permit_of_a_holder_that_died_returns_after_its_ttl() {
     let (_store, [here, there]) = two_processes();
-    let lock = |locks: &Locks| locks.lock("k").at_most(2).with_ttl(10 * SECOND);
+    let lock = |locks: &Locks| locks.lock("k").permits(2).with_ttl(10 * SECOND);
     lock(&here).acquire().await.unwrap().leave_to_expire();
     let held = lock(&here).acquire().await.unwrap();
     let start = Moment::now();

@@ -75,7 +75,7 @@ pub async fn a_waiter_takes_the_place_of_a_holder_that_died<F: Fixture>(fixture:
     let answer = join(&client, &key, &dead, 2, SHORT).await;
     assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
     assert!(joins(&client, &key, &living, 2).await);
-    let lock = locks(&fixture).await.lock(key.name()).at_most(2);
+    let lock = locks(&fixture).await.lock(key.name()).permits(2);
     let lock = lock.with_retry(eager());
     let guard = timeout(BOUND, lock.acquire()).await;
     let guard = guard.expect("the permit of a dead holder becomes free");

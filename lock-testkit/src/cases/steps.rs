@@ -119,7 +119,7 @@ pub(crate) fn resolution(fixture: &impl Fixture) -> Duration {
 fn configured<F: Fixture>(fixture: &F, locks: Locks) -> Locks {
     locks
         .with_prefix(fixture.prefix())
-        .with_passing_on(fixture.constants().passing_on)
+        .with_local_handoff(fixture.constants().passing_on)
 }
 
 /// `Locks` with a client of their own, as an application has them. `lock(key.name())` is the lock

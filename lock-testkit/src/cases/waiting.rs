@@ -273,7 +273,7 @@ pub async fn attempts_follow_the_retry_policy<F: Fixture>(fixture: F) {
     let delay = 50 * MILLISECOND;
     for (retries, with) in [(3, false), (3, true), (0, false)] {
         let (start, before) = (Moment::now(), client.calls_of(Op::Acquire).len());
-        let retry = RetryPolicy::every(delay).at_most(retries);
+        let retry = RetryPolicy::every(delay).max_retries(retries);
         // A client that retries forever makes too many attempts long before the lock comes free.
         let retry = retry.give_up_after(BOUND);
         let lock = locks.lock(key.name()).with_retry(retry);
@@ -515,7 +515,7 @@ pub(super) async fn start_waiter<F: Fixture>(
     let (client, locks) = watched_locks(fixture).await;
     let (lock, served) = (locks.lock(key.name()), Arc::clone(served));
     let retry = RetryPolicy::every(20 * MILLISECOND).give_up_after(12 * BOUND);
-    let lock = lock.with_retry(retry).at_most(at_most);
+    let lock = lock.with_retry(retry).permits(at_most);
     let lock = lock.with_op_timeout(ANSWER);
     let waiter = Handle::current().spawn(async move {
         let guard = lock.acquire().await.expect("every waiter is served");

@@ -50,7 +50,7 @@ pub(super) async fn each_kind_of_attempt(
     kinds.extend(declared.counted.then_some((1, 3)));
     with_all(kinds, async |(count, holders)| {
         busy_and_idle(servers, async |stage| {
-            let locks = (0..count).map(|_| new_lock(&stage.ours).at_most(holders));
+            let locks = (0..count).map(|_| new_lock(&stage.ours).permits(holders));
             scenario(stage, locks.collect()).await;
         })
         .await;

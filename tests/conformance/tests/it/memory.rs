@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::{BackendError, ForceRelease, LockKey, PassingOn};
+use lock_core::{BackendError, ForceRelease, LocalHandoff, LockKey};
 use lock_memory::MemoryBackend;
 use lock_testkit::{Ability, Fixture, Gap};
 
@@ -26,9 +26,9 @@ fn refuse(client: &MemoryBackend) {
 impl<const PAUSED: bool, const TIMES: u16> Fixture for Memory<PAUSED, TIMES> {
     type Backend = MemoryBackend;
     const PAUSED: bool = PAUSED;
-    const PASSING_ON: PassingOn = match TIMES {
-        ENDLESS => PassingOn::at_most(ENDLESS).within(Duration::from_secs(3600)),
-        times => PassingOn::at_most(times),
+    const PASSING_ON: LocalHandoff = match TIMES {
+        ENDLESS => LocalHandoff::at_most(ENDLESS).within(Duration::from_secs(3600)),
+        times => LocalHandoff::at_most(times),
     };
     // The store has only locks, and ends with its process. There are no connections.
     const ALSO: &[Ability] = Ability::ALL;
