@@ -238,6 +238,43 @@ fn histories_of_several_processes_are_merged_from_their_logs() {
 }
 
 #[test]
+fn a_log_of_version_0_1_7_is_read() {
+    let log = r#"{"key":"a\"b\\c\u000a\u007fé","who":"one","called":1,"granted":2,"valid_until":18446744073709551615,"ended":null,"end":"open","token":null}
+{"key":"k","who":"two","called":3,"granted":4,"valid_until":9,"ended":5,"end":"lost","token":9007199254740993,"at_most":4294967295}
+"#;
+    let history = History::new();
+    history.read(log.as_bytes()).unwrap();
+    let open = Hold {
+        key: "a\"b\\c\n\u{7f}é".to_owned(),
+        who: "one".to_owned(),
+        called: 1,
+        granted: 2,
+        valid_until: u64::MAX,
+        ended: None,
+        end: End::Open,
+        token: None,
+    };
+    let lost = Hold {
+        key: "k".to_owned(),
+        who: "two".to_owned(),
+        called: 3,
+        granted: 4,
+        valid_until: 9,
+        ended: Some(5),
+        end: End::Lost,
+        token: Some((1 << 53) + 1),
+    };
+    assert_eq!(history.holds(), [open, lost]);
+    assert_eq!(history.limits(), [1, u32::MAX]);
+
+    for (valid, invalid) in [("\"called\":1,", ""), ("null", "-1"), ("open", "other")] {
+        let damaged = log.replacen(valid, invalid, 1);
+        let error = History::new().read(damaged.as_bytes()).unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::InvalidData, "{damaged}");
+    }
+}
+
+#[test]
 fn a_line_without_a_limit_is_an_exclusive_hold() {
     let line = "{\"key\":\"k\",\"who\":\"w7\",\"called\":9,\"granted\":10,\"valid_until\":20,\
                 \"ended\":null,\"end\":\"open\",\"token\":7}\n";
