@@ -49,6 +49,11 @@ impl Cuts {
         self.has_hit |= failed > 0;
     }
 
+    /// Whether any cut has made a call fail.
+    pub(crate) const fn has_hit(&self) -> bool {
+        self.has_hit
+    }
+
     /// How long to wait for the next cut after the calls have started. `hits` has the number of
     /// calls of each kind with an unknown outcome. `None` if they are enough, or if there was
     /// enough time: a store may know the outcome of each call.

@@ -2,7 +2,8 @@
 //! known is reported as unknown and cleaned up, and no other holder is affected.
 
 use lock_core::{
-    BackendError, LockError, LockKey, Locks, LossReason, Moment, Ownership, RenewalPolicy,
+    BackendError, LockBackend as _, LockError, LockKey, Locks, LossReason, Moment, Ownership,
+    RenewalPolicy,
 };
 use tokio::runtime::Handle;
 use tokio::time::timeout;
@@ -15,6 +16,7 @@ use super::{
 };
 use crate::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
+use crate::skip::not_applicable;
 
 fn cut() -> BackendError {
     BackendError::unknown("part of the case")
@@ -127,6 +129,10 @@ pub async fn an_attempt_that_was_cut_off_is_never_busy<F: Fixture>(fixture: F) {
             unknown += usize::from(matches!(error, LockError::Unknown { .. }));
             comes_free(&oracle, &key).await;
         }
+    }
+    // A client that resends its requests hides the cuts, and must still not report a busy lock.
+    if !cuts.has_hit() && !client.inner().capabilities().resends {
+        not_applicable("no cut made an attempt fail");
     }
 }
 

@@ -15,6 +15,7 @@ use super::{
 };
 use crate::faulty::Op;
 use crate::fixture::Fixture;
+use crate::skip::not_applicable;
 
 /// A renewed lock is kept although all connections are cut repeatedly.
 pub async fn a_held_lock_outlives_cut_connections<F: Fixture>(fixture: F) {
@@ -96,6 +97,9 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
             }
         }
     }
+    if !cuts.has_hit() {
+        not_applicable("no cut made a call fail");
+    }
 }
 
 /// A client without [`Capabilities::resends`](field@lock_core::Capabilities::resends) does not
@@ -103,8 +107,8 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 /// back. Neither does the client send an attempt after reporting it as not applied.
 ///
 /// Only an attempt that the store applied can show a resend. In real time, the case keeps cutting
-/// for about ten seconds if it finds few such attempts. If it finds none, it cannot detect a
-/// resend.
+/// for about ten seconds if it finds few such attempts. If it finds none, it reports that it does
+/// not apply.
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let mut cuts = Cuts::of(&fixture, &client);
@@ -152,6 +156,9 @@ pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(
             is_free,
             "an attempt was applied, and its error says that it was not: {error}"
         );
+    }
+    if released.is_empty() {
+        not_applicable("no cut made an attempt fail that the store had applied");
     }
 }
 
