@@ -93,6 +93,11 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "a timeout or a closed connection after a write is reported as transient, or as a \
              rejection. Return `BackendError::unknown`",
         ),
+        ("interruptions", name) if name.starts_with("a_failed") => (
+            "a client sends no request after its call has failed",
+            "the client library queues requests until it has reconnected. Turn that off, or \
+             declare `Capabilities::resends`",
+        ),
         ("exclusion" | "processes" | "interruptions" | "scale", _) => (
             "a lock never has two holders",
             "the check and the write are two steps",

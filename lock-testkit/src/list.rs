@@ -271,6 +271,7 @@ macro_rules! __cases {
             network {
                 interruptions {
                     a_lost_reply_is_not_reported_as_not_applied (Protocol)
+                    a_failed_attempt_is_not_sent_again [SendsOnce] (Protocol)
                     a_delayed_request_leaves_the_next_holder_alone (Protocol)
                 }
                 connections {

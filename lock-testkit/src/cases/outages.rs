@@ -108,7 +108,11 @@ pub async fn a_request_that_is_reported_as_not_applied_was_not_applied<F: Fixtur
 ///
 /// Only an attempt that the store applied can show a resend. In real time, the case keeps cutting
 /// for about ten seconds if it finds few such attempts. If it finds none, it reports that it does
-/// not apply.
+/// not apply. A fixture cannot cut a connection at a chosen moment, but the deployment case
+/// [`a_failed_attempt_is_not_sent_again`] can.
+///
+/// [`a_failed_attempt_is_not_sent_again`]:
+///     crate::deployment::interruptions::a_failed_attempt_is_not_sent_again
 pub async fn a_request_is_not_repeated_after_its_connection_was_cut<F: Fixture>(fixture: F) {
     let client = Arc::new(fixture.client().await);
     let mut cuts = Cuts::of(&fixture, &client);

@@ -7,7 +7,7 @@ use lock_core::{
     AcquireRequest, Attempt, BackendError, LockBackend as _, LockKey, Owner, Ownership, Renew,
     RenewRequest,
 };
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::Servers;
 use super::steps::*;
@@ -15,7 +15,8 @@ use crate::cases::steps::{
     ANSWER, SECOND, attempt, eventually_within, owner, release, report_progress,
 };
 use crate::erased::Client;
-use crate::tcp_proxy::{Interception, LateCopy};
+use crate::skip::not_applicable;
+use crate::tcp_proxy::{Interception, LateCopy, TcpProxy};
 
 /// Ends the search on a client that never stops sending, such as one with frequent pings.
 const MAX_REQUESTS: usize = 32;
@@ -71,6 +72,52 @@ pub async fn a_lost_reply_is_not_reported_as_not_applied(servers: Servers) {
     .await;
 }
 
+/// The server applies an attempt, and the network fails before the reply, until the call has ended.
+/// Another client releases the entry. It must not come back when the network works again, unless
+/// the client declares [`Capabilities::resends`](field@lock_core::Capabilities::resends).
+pub async fn a_failed_attempt_is_not_sent_again(servers: Servers) {
+    let ((ours, network), other) = (servers.proxied().await, servers.direct().await);
+    if ours.capabilities().resends {
+        return not_applicable("the client declares `Capabilities::resends`");
+    }
+    let dead = DeadPort::refusing();
+    for skipped in 0..MAX_REQUESTS {
+        let round = Round::start(&ours, &other, Call::Attempt, skipped).await;
+        let Round { key, me, .. } = &round;
+        let cut_if_applied = async |mut request: LateCopy| {
+            // The server does not reply to a part of a request.
+            let _ = timeout(ANSWER, request.deliver()).await;
+            let is_applied = remaining(&other, key).await.is_some();
+            if is_applied {
+                // After a cut alone, the call could reconnect and succeed.
+                network.each(|proxy| proxy.redirect(dead.address()));
+                network.each(TcpProxy::cut);
+            }
+            is_applied
+        };
+        let request = network.first().intercept(b"", skipped, Interception::Stall);
+        let interrupted = request.during(round.send(Call::Attempt), cut_if_applied);
+        let Some((result, is_applied)) = Box::pin(interrupted).await else {
+            break;
+        };
+        release(&other, key, me).await;
+        servers.reconnect(&network);
+        if result.is_ok() || !is_applied {
+            continue;
+        }
+        // Each of its connections may have kept the attempt.
+        use_all_connections(&locks(&ours)).await;
+        sleep(SECOND).await;
+        assert!(
+            remaining(&other, key).await.is_none(),
+            "{round}: the attempt was sent again after it had failed, without \
+             `Capabilities::resends`"
+        );
+        return;
+    }
+    not_applicable("no cut made an attempt fail that the store had applied");
+}
+
 /// While one request of a call is delayed, the caller's entry expires and another client takes the
 /// lock. Neither the rest of the call nor the next renewal replaces that client's entry.
 pub async fn a_delayed_request_leaves_the_next_holder_alone(servers: Servers) {
@@ -120,16 +167,7 @@ async fn each_request(
         Call::Release,
     ] {
         for skipped in 0..MAX_REQUESTS {
-            report_progress();
-            let round = Round {
-                ours: ours.clone(),
-                other: other.clone(),
-                key: new_key(),
-                me: owner(),
-                call,
-                skipped,
-            };
-            Box::pin(round.prepare()).await;
+            let round = Round::start(&ours, &other, call, skipped).await;
             let request = network.first().intercept(b"", skipped, interception);
             if Box::pin(scenario(&round, request)).await.is_none() {
                 assert!(skipped > 0, "{round} does not go to the first port");
@@ -150,6 +188,20 @@ struct Round {
 }
 
 impl Round {
+    async fn start(ours: &Client, other: &Client, call: Call, skipped: usize) -> Self {
+        report_progress();
+        let round = Self {
+            ours: ours.clone(),
+            other: other.clone(),
+            key: new_key(),
+            me: owner(),
+            call,
+            skipped,
+        };
+        Box::pin(round.prepare()).await;
+        round
+    }
+
     /// Opens our connections, so that no login shifts the requests, and brings the lock into the
     /// state that the call needs.
     async fn prepare(&self) {

@@ -36,6 +36,13 @@ impl Servers {
         Network(self.0.ports().into_iter().map(TcpProxy::start).collect())
     }
 
+    /// Routes the new connections of `network` to the servers again.
+    pub(super) fn reconnect(&self, network: &Network) {
+        for (proxy, port) in network.0.iter().zip(self.0.ports()) {
+            proxy.redirect(([127, 0, 0, 1], port).into());
+        }
+    }
+
     /// A client for `ports`. A busy machine can exceed its time limits, so transient errors are
     /// followed by another attempt.
     pub(super) async fn connect(&self, ports: &[u16], password: Option<&Password>) -> Client {

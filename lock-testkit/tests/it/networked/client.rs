@@ -47,6 +47,8 @@ pub(super) enum ClientFlaw {
     LogsInForEachCall,
     /// It does not declare `resends`.
     RepeatsReleases,
+    /// It sends a failed attempt again before its next call, and does not declare `resends`.
+    QueuesFailedAttempts,
 }
 use ClientFlaw::*;
 
@@ -67,6 +69,7 @@ pub(super) struct Client {
     /// When the server has last refused a permission.
     denied: Arc<Mutex<Option<Moment>>>,
     wire: Arc<AsyncMutex<Option<Wire>>>,
+    failed_attempt: Arc<Mutex<Option<String>>>,
     pub(super) last_request: Arc<Mutex<Moment>>,
 }
 
@@ -101,6 +104,7 @@ impl Client {
             has_unfinished_login: Arc::default(),
             password: Arc::new(move || password.as_ref().map_or(first.clone(), Password::get)),
             wire: Arc::default(),
+            failed_attempt: Arc::default(),
             denied: Arc::default(),
             last_request: Arc::new(Mutex::new(Moment::now())),
         }
@@ -198,7 +202,15 @@ impl Client {
             format!("{verb} {} {text}", jobs.len() - 1)
         };
         *self.last_request.lock().unwrap() = Moment::now();
+        let failed_attempt = self.failed_attempt.lock().unwrap().take();
+        if let Some(attempt) = failed_attempt {
+            let _ = self.send(&attempt).await;
+        }
         match self.send(&request).await {
+            Err(error) if self.flaw == QueuesFailedAttempts && text.starts_with("acquire") => {
+                *self.failed_attempt.lock().unwrap() = Some(request);
+                return Err(error);
+            }
             Err(error) if is_repeated && error.may_have_been_applied() => {
                 self.send(&request).await.map_err(|_| error)?;
             }

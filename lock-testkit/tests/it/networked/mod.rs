@@ -223,6 +223,8 @@ rejections! {
         "interruptions::a_lost_reply_is_not_reported_as_not_applied", "says that it has not";
     a_lost_reply_as_a_lost_lock: Nothing RepeatsReleases,
         "interruptions::a_lost_reply_is_not_reported_as_not_applied", "a busy or lost lock";
+    queueing_a_failed_attempt: Nothing QueuesFailedAttempts,
+        "interruptions::a_failed_attempt_is_not_sent_again", "was sent again";
     a_delayed_release_for_any_owner: DeletesWithoutComparing Nothing,
         "interruptions::a_delayed_request_leaves_the_next_holder_alone", "a second holder";
     a_release_that_denies_its_request: Nothing CallsUnansweredRequestsUnapplied,
