@@ -1,29 +1,29 @@
-//! The conformance suite, on a store that is 30 ms away.
+//! The conformance suite, on a store that is 30 ms away, and at the highest latency that the kit
+//! allows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use lock_core::{ForceRelease, LockKey};
 use lock_record::RecordBackend;
-use lock_testkit::{Ability, Fixture, Gap, seed};
+use lock_testkit::{Fixture, Gap, seed};
 
-use crate::sim::{Config, Sim, USUAL};
+use crate::sim::{Config, MS, Sim, USUAL};
 
-/// With `FULL`, the store has a clock in whole seconds and a watch, and answers 30 % of the applied
-/// writes as refused. Otherwise it only reads and swaps.
-pub(crate) struct Records<const FULL: bool>(Sim);
+/// With `FULL`, the store has a clock in whole seconds and a watch. Otherwise it only reads and
+/// swaps. With `DISTANT`, a request takes 300 ms. A full store that is near answers 30 % of the
+/// applied writes as refused.
+pub(crate) struct Records<const FULL: bool, const DISTANT: bool = false>(Sim);
 
-impl<const FULL: bool> Fixture for Records<FULL> {
+impl<const FULL: bool, const DISTANT: bool> Fixture for Records<FULL, DISTANT> {
     type Backend = RecordBackend<Sim>;
     const PAUSED: bool = true;
-    const RESOLUTION: Duration = Duration::from_secs(2);
-    const ALSO: &[Ability] = Ability::ALL;
+    const RECORD_STORE: bool = true;
+    const RESOLUTION: Duration = Duration::from_millis(if DISTANT && !FULL { 500 } else { 2000 });
     const GAPS: &[Gap] = {
         let all: &[Gap] = &[
             Gap::Clock,
             Gap::Wakeups,
-            Gap::Order,
-            Gap::Expire,
             Gap::SurvivesRestart,
             Gap::CutConnections,
             Gap::Processes,
@@ -32,13 +32,18 @@ impl<const FULL: bool> Fixture for Records<FULL> {
     };
 
     async fn start() -> Self {
-        let config = Config {
+        let mut config = Config {
             has_clock: FULL,
             has_certain_rejections: true,
             has_watch: FULL,
-            repeated: if FULL { 0.3 } else { 0.0 },
             ..USUAL
         };
+        if DISTANT {
+            config.latency = 300 * MS;
+            config.jitter = 0.0;
+        } else if FULL {
+            config.repeated = 0.3;
+        }
         Self(Sim::new(config, seed()))
     }
 
@@ -82,4 +87,12 @@ mod with_clock_and_watch {
 
 mod with_swaps_only {
     lock_testkit::backend_tests!(fixture = super::Records<false>);
+}
+
+mod distant_with_clock_and_watch {
+    lock_testkit::backend_tests!(fixture = super::Records<true, true>);
+}
+
+mod distant_with_swaps_only {
+    lock_testkit::backend_tests!(fixture = super::Records<false, true>);
 }

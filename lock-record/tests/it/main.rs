@@ -16,7 +16,6 @@ mod example;
 mod feed;
 mod format;
 mod harsh;
-mod high_latency;
 mod jobs;
 #[cfg(target_os = "linux")]
 mod many_holders;

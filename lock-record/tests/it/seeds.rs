@@ -6,7 +6,6 @@ use std::{env, thread};
 use lock_testkit::{CASES, Fixture};
 
 use crate::conformance::Records;
-use crate::high_latency::SlowRecords;
 
 /// A process reads its seed once, so the current test runs itself again with these variables.
 fn with_variables(variables: &[(&str, &str)], test: impl FnOnce()) {
@@ -39,7 +38,7 @@ fn a_lock_is_renewed_although_the_first_read_was_fast() {
 }
 
 fn serve_beside_a_greedy_holder() {
-    run::<SlowRecords<false>>("a_waiter_is_served_beside_a_greedy_one");
+    run::<Records<false, true>>("a_waiter_is_served_beside_a_greedy_one");
 }
 
 #[test]
