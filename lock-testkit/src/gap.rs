@@ -55,6 +55,15 @@ pub enum Gap {
     HolderAge,
 }
 
+/// What a backend's [`Capabilities`] say about a [`Gap`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Declaration {
+    Supported,
+    Unsupported,
+    /// No capability stands for it, as for a hook.
+    UpToTheFixture,
+}
+
 impl Gap {
     /// All gaps.
     pub const ALL: &'static [Self] = &[
@@ -79,17 +88,16 @@ impl Gap {
         Self::HolderAge,
     ];
 
-    /// Whether the backend declares the capability. `None` for a hook, which belongs to the
-    /// fixture.
-    pub(crate) const fn is_declared_in(self, capabilities: &Capabilities) -> Option<bool> {
-        match self {
-            Self::Fencing => Some(capabilities.fencing),
-            Self::Wakeups => Some(capabilities.wakeups),
-            Self::Order => Some(capabilities.order),
-            Self::HandOver => Some(capabilities.hand_over),
-            Self::AnyTtl => Some(capabilities.any_ttl),
-            Self::SurvivesRestart => Some(capabilities.survives_restart),
-            Self::SendsOnce => Some(!capabilities.resends),
+    /// What `capabilities` say about this gap.
+    pub(crate) const fn declaration_in(self, capabilities: &Capabilities) -> Declaration {
+        let is_supported = match self {
+            Self::Fencing => capabilities.fencing,
+            Self::Wakeups => capabilities.wakeups,
+            Self::Order => capabilities.order,
+            Self::HandOver => capabilities.hand_over,
+            Self::AnyTtl => capabilities.any_ttl,
+            Self::SurvivesRestart => capabilities.survives_restart,
+            Self::SendsOnce => !capabilities.resends,
             Self::Evict
             | Self::Expire
             | Self::Obstruct
@@ -101,7 +109,12 @@ impl Gap {
             | Self::Processes
             | Self::Signals
             | Self::Clock
-            | Self::HolderAge => None,
+            | Self::HolderAge => return Declaration::UpToTheFixture,
+        };
+        if is_supported {
+            Declaration::Supported
+        } else {
+            Declaration::Unsupported
         }
     }
 

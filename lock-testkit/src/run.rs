@@ -6,7 +6,7 @@ use crate::case::Case;
 use crate::child_processes::{self, ChildContext};
 use crate::erased::Erased;
 use crate::fixture::Fixture;
-use crate::gap::Gap;
+use crate::gap::{Declaration, Gap};
 use crate::load::{self, Load};
 use crate::runner::{self, Plan};
 use crate::skip::not_applicable_as;
@@ -117,7 +117,7 @@ async fn assert_declared<F: Fixture>(fixture: &F, case: Case) {
     let (declared, path) = (fixture.client().await.capabilities(), case.path());
     for need in case.needs {
         assert!(
-            need.is_declared_in(&declared) != Some(false),
+            need.declaration_in(&declared) != Declaration::Unsupported,
             "{path} needs {need}: {}",
             need.advice()
         );

@@ -20,7 +20,7 @@ use super::{
     resolution, skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
 };
 use crate::fixture::Fixture;
-use crate::gap::Gap;
+use crate::gap::{Declaration, Gap};
 use crate::leak::LeakCheck;
 
 /// A copy of a granted attempt gets the same grant, and does not shorten an entry that was extended
@@ -153,11 +153,14 @@ pub async fn declared_gaps_match_what_the_store_lacks<F: Fixture>(fixture: F) {
     let declared = fixture.client().await.capabilities();
     for gap in Gap::ALL {
         let is_gap = fixture.constants().has_gap(gap);
-        let is_there = match (gap.is_declared_in(&declared), is_gap) {
-            (Some(is_there), _) => is_there,
-            (None, true) => hook(&fixture, *gap, &key(&fixture, "k")).await,
+        let is_there = match gap.declaration_in(&declared) {
+            Declaration::Supported => true,
+            Declaration::Unsupported => false,
+            Declaration::UpToTheFixture if is_gap => {
+                hook(&fixture, *gap, &key(&fixture, "k")).await
+            }
             // The cases that use the hook check it.
-            (None, false) => continue,
+            Declaration::UpToTheFixture => continue,
         };
         assert!(is_there || is_gap, "missing {gap}: {}", gap.advice());
         assert!(

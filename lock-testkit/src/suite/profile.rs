@@ -13,7 +13,7 @@ use super::Store;
 use crate::ability::Ability;
 use crate::cases::steps::{HOLD, SECOND, labelled, owner};
 use crate::deployment::steps::{ROUNDING, new_key};
-use crate::gap::Gap;
+use crate::gap::{Declaration, Gap};
 use crate::tcp_proxy::{Interception, TcpProxy};
 
 /// What a `RecordBackend` says about itself: how much later than its ttl an entry may expire, or
@@ -53,7 +53,8 @@ impl Profile {
             record.unwrap_or_else(|error| panic!("the store cannot read its clock: {error:?}"));
         let capabilities = client.capabilities();
 
-        let is_undeclared = |gap: &Gap| gap.is_declared_in(&capabilities) == Some(false);
+        let is_undeclared =
+            |gap: &Gap| gap.declaration_in(&capabilities) == Declaration::Unsupported;
         let mut gaps: Vec<_> = Gap::ALL.iter().copied().filter(is_undeclared).collect();
         for hook in [Gap::Evict, Gap::Expire, Gap::Obstruct] {
             let key = new_key();
