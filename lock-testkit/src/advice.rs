@@ -185,7 +185,7 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::CASES;
+    use crate::cases::CASES;
     use crate::table::{ROWS, is_group};
 
     #[test]

@@ -252,7 +252,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig {
-            rng_seed: prop::test_runner::RngSeed::Fixed(crate::seed()),
+            rng_seed: prop::test_runner::RngSeed::Fixed(crate::seed::seed()),
             ..ProptestConfig::with_cases(2000)
         })]
 

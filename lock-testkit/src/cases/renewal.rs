@@ -24,6 +24,7 @@ use super::{
 };
 use crate::faulty::{Effect, Op};
 use crate::fixture::Fixture;
+use crate::skip::not_applicable;
 use crate::stall;
 
 const BOTH: [Renew; 2] = [Renew::AtLeast, Renew::Exactly];
@@ -454,7 +455,7 @@ pub async fn extending_a_lost_lock_reports_the_loss<F: Fixture>(fixture: F) {
 /// [`Capabilities::any_runtime`]: lock_core::Capabilities::any_runtime
 pub async fn a_lock_stays_held_while_its_holder_computes<F: Fixture>(fixture: F) {
     if !fixture.client().await.capabilities().any_runtime {
-        return crate::not_applicable("the store does not declare `any_runtime`");
+        return not_applicable("the store does not declare `any_runtime`");
     }
     let fixture = Arc::new(fixture);
     let workers = scaled(&[0, 2][..], &[0, 1, 2, 4]).iter();

@@ -54,8 +54,8 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::Scripted;
     use crate::cases::steps::{SECOND, hold};
+    use crate::scripted::Scripted;
 
     #[tokio::test(start_paused = true)]
     async fn a_passed_deadline_is_a_missed_limit() {

@@ -15,7 +15,9 @@ use lock_core::{
 pub use self::model::random_requests_get_the_answers_of_the_model;
 use crate::cases::steps::{HOLD, attempt, eventually, key, owner, release, take};
 use crate::child_processes::{ChildContext, ChildProcesses};
-use crate::{Fixture, Gap, skip};
+use crate::fixture::Fixture;
+use crate::gap::Gap;
+use crate::skip::{not_applicable, skip};
 
 /// A read is never served from a cache or a replica.
 pub async fn a_read_sees_the_last_write_of_another_client<F: Fixture>(fixture: F) {
@@ -47,7 +49,7 @@ pub async fn a_list_has_the_held_locks_of_its_prefix<F: Fixture>(fixture: F) {
         .expect("the fixture has an operator");
     let listed = match operator.list(&format!("{}a", base.as_str()), 9).await {
         Err(error) if error.kind() == BackendErrorKind::Unsupported => {
-            return crate::not_applicable("the store does not list locks");
+            return not_applicable("the store does not list locks");
         }
         listed => listed.expect("a list"),
     };
@@ -77,7 +79,7 @@ pub async fn a_list_of_jobs_has_each_job_of_its_prefix_once<F: Fixture>(fixture:
     );
     let answer = operator.list_jobs(&prefix, 9).await;
     if answer.is_err_and(|error| error.kind() == BackendErrorKind::Unsupported) {
-        return crate::not_applicable("the store does not list jobs");
+        return not_applicable("the store does not list jobs");
     }
     for (job, kind) in [
         (&jobs[0], "start"),
