@@ -9,7 +9,7 @@ use tokio::task::{JoinSet, yield_now};
 use tokio::time::sleep;
 
 use super::{BOUND, HOLD, MILLISECOND, case_timeout, eventually, is_paused, key, owner};
-use crate::faulty::Op;
+use crate::doubles::faulty::Op;
 use crate::fixture::Fixture;
 
 /// The number of concurrent tasks. With so many, a cut finds some of their calls in progress.

@@ -17,7 +17,7 @@ use super::{
     refused, release, renew, report_progress, resolution, scaled, sweep, take, unrenewed,
     watched_locks,
 };
-use crate::faulty::{Effect, Op};
+use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 
 /// The safety margin of a guard with the ttl [`HOLD`], because clocks do not run at exactly the

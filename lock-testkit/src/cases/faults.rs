@@ -14,7 +14,7 @@ use super::{
     comes_free, cut_connections, eventually, hold, is_free, is_late, is_paused, key, locks, owner,
     refused, release, renewed, stall, take, unrenewed, watched_locks,
 };
-use crate::faulty::{Effect, Faulty, Op};
+use crate::doubles::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
 use crate::skip::not_applicable;
 

@@ -18,7 +18,7 @@ use super::{
     brief, comes_free, distant_locks, eventually_within, evict, hold, is_free, is_paused, key,
     locks, loss, owner, refused, release, renewed, take, unrenewed, watched_locks, with_all,
 };
-use crate::faulty::{Effect, Op};
+use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 
 /// An error of the body, not of the lock.

@@ -9,7 +9,7 @@ use super::{
     watched_locks,
 };
 use crate::cases::steps::loss_of;
-use crate::faulty::{Effect, Faulty, Op};
+use crate::doubles::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
 
 /// If its lock belongs to another owner, a holder reports the loss each time it is asked, stops

@@ -13,7 +13,7 @@ use super::{
     hold, is_free, is_paused, key, locks, owner, refused, release, remaining, renewed, resolution,
     restart, stall, take, unrenewed,
 };
-use crate::faulty::Op;
+use crate::doubles::faulty::Op;
 use crate::fixture::Fixture;
 use crate::skip::not_applicable;
 

@@ -9,7 +9,7 @@ use super::{
     hold, is_free, is_late, key, locks, owner, release, take, unrenewed, watched_locks,
 };
 use crate::cases::steps::loss_of;
-use crate::faulty::{Effect, Op};
+use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 

@@ -22,7 +22,7 @@ use super::{
     release, remaining, renew, renewed, resolution, scaled, take, take_and_let_end, unrenewed,
     watched_locks, with_all,
 };
-use crate::faulty::{Effect, Op};
+use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::skip::not_applicable;
 use crate::stall;

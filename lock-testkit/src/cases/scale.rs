@@ -18,7 +18,7 @@ use super::{
 };
 use crate::cases::steps::loss_of;
 use crate::child_processes;
-use crate::faulty::{Effect, Faulty, Op};
+use crate::doubles::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
 use crate::history::History;
 use crate::leak::{LeakCheck, resident};

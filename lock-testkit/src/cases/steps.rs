@@ -13,8 +13,8 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
+use crate::doubles::faulty::Faulty;
 use crate::eventually::happens_within;
-use crate::faulty::Faulty;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 pub(crate) use crate::progress::{is_out_of_time, report_progress};

@@ -19,7 +19,7 @@ use super::{
     labelled, locks, owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
     work_of_a_turn,
 };
-use crate::faulty::{Effect, Op};
+use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::stall;

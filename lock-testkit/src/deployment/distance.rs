@@ -11,7 +11,7 @@ use tokio::time::sleep;
 use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{BOUND, MILLISECOND, eventually_within, hold};
-use crate::faulty::{Faulty, Op};
+use crate::doubles::faulty::{Faulty, Op};
 use crate::skip::not_applicable;
 
 /// The time that data takes in each direction.

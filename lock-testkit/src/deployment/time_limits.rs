@@ -55,7 +55,7 @@ mod tests {
 
     use super::*;
     use crate::cases::steps::{SECOND, hold};
-    use crate::scripted::Scripted;
+    use crate::doubles::scripted::Scripted;
 
     #[tokio::test(start_paused = true)]
     async fn a_passed_deadline_is_a_missed_limit() {

@@ -1,7 +1,7 @@
 //! The checker finds each kind of violation, and nothing else.
 
 use super::*;
-use crate::scripted::Scripted;
+use crate::doubles::scripted::Scripted;
 use lock_core::Locks;
 use lock_core::backend::UNLIMITED;
 use std::io::BufReader;

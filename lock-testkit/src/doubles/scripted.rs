@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use lock_core::{Capabilities, LockBackend, Owner};
 
-use crate::faulty::{Effect, Faulty, Op};
-use crate::honest::{Entry, HonestStore};
+use crate::doubles::faulty::{Effect, Faulty, Op};
+use crate::doubles::honest::{Entry, HonestStore};
 
 /// An in-memory backend in which the test can respond to, fail, delay or ignore each call:
 /// [`Faulty`] around an [`HonestStore`].

@@ -12,7 +12,7 @@ use lock_core::{
 };
 
 use super::Honest;
-use crate::faulty::{Subscribers, Subscription};
+use crate::doubles::faulty::{Subscribers, Subscription};
 
 /// An in-memory store that keeps every promise and responds immediately: the [`Honest`] model as a
 /// backend. Clones share the store.
