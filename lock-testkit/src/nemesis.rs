@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use lock_core::Moment;
 
-use crate::history;
+use crate::checks::history;
 use crate::proxy::{Action, Gate, Match, Proxy};
 use crate::server::RedisServer;
 

@@ -18,9 +18,9 @@ use super::{
     comes_free, distant_locks, eager, eventually, hold, key, owner, refused, release, take,
     unrenewed,
 };
+use crate::checks::leak::LeakCheck;
+use crate::checks::sweep::cancel_sweep;
 use crate::fixture::Fixture;
-use crate::leak::LeakCheck;
-use crate::sweep::cancel_sweep;
 
 /// The keys of a sweep. Each cut uses a new one, so that it does not wait for the entry of the cut
 /// before.

@@ -14,9 +14,9 @@ use super::{
     inspect, is_enough, is_paused, key, labelled, locks, owner, refused, release, renew,
     report_progress, resolution, scaled, skip_if_incomplete, take, unrenewed, watched_locks,
 };
+use crate::checks::history::History;
+use crate::checks::linear::{Answer, Calls, Operation, UNNAMED};
 use crate::fixture::Fixture;
-use crate::history::History;
-use crate::linear::{Answer, Calls, Operation, UNNAMED};
 
 /// A held key is immediately reported as busy for another client, and for another owner of the same
 /// client.

@@ -19,9 +19,9 @@ use super::{
     labelled, locks, loss, owner, refused, release, remaining, renew, renewed, report_progress,
     resolution, skip_if_incomplete, sweep, take, take_and_let_end, unrenewed, with_all,
 };
+use crate::checks::leak::LeakCheck;
 use crate::fixture::Fixture;
 use crate::gap::{Declaration, Gap};
-use crate::leak::LeakCheck;
 
 /// A copy of a granted attempt gets the same grant, and does not shorten an entry that was extended
 /// since.

@@ -15,10 +15,10 @@ use super::{
     eventually, eventually_within, hold, locks, loss, owner, refused, release, remaining,
     resolution, scaled, unrenewed, with_all,
 };
+use crate::checks::history::History;
 use crate::child_processes::{ChildContext, ChildProcesses};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
-use crate::history::History;
 
 /// How long all child processes of a case may take to start and to do their first step.
 const START: Duration = Duration::from_secs(60);

@@ -17,11 +17,11 @@ use super::{
     release, scaled, unrenewed, watched_locks, with_all,
 };
 use crate::cases::steps::loss_of;
+use crate::checks::history::History;
+use crate::checks::leak::{LeakCheck, resident};
 use crate::child_processes;
 use crate::doubles::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
-use crate::history::History;
-use crate::leak::{LeakCheck, resident};
 use crate::seed::seed;
 
 /// One client holds and renews 256 locks at the same time, without a task for each.

@@ -13,13 +13,13 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
+use crate::checks::sweep::cancel_sweep;
 use crate::doubles::faulty::Faulty;
 use crate::eventually::happens_within;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 pub(crate) use crate::progress::{is_out_of_time, report_progress};
 use crate::strict::is_strict;
-use crate::sweep::cancel_sweep;
 pub(crate) use crate::timeouts::BOUND;
 use crate::timeouts::time_out;
 

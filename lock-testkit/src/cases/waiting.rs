@@ -19,11 +19,11 @@ use super::{
     labelled, locks, owner, refused, release, scaled, take, unrenewed, watched_locks, with_all,
     work_of_a_turn,
 };
+use crate::checks::sweep::drive;
 use crate::doubles::faulty::{Effect, Op};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::stall;
-use crate::sweep::drive;
 
 /// Options of a waiter that relies on the store's wake-ups, and polls if there are none.
 pub(super) fn patient() -> LockOptions {

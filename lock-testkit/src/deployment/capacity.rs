@@ -10,7 +10,7 @@ use super::steps::*;
 use super::time_limits::assert_in_time;
 use crate::cases::scaled;
 use crate::cases::steps::{SECOND, with_all};
-use crate::held_locks::HeldLocks;
+use crate::deployment::held_locks::HeldLocks;
 
 /// The time between two renewals of a lock, with the default settings.
 const INTERVAL: Duration = Duration::from_secs(10);

@@ -75,6 +75,7 @@ pub mod connections;
 pub mod demotion;
 pub mod distance;
 pub mod failover;
+pub(crate) mod held_locks;
 pub mod interruptions;
 pub mod late_copies;
 pub mod latency;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 
 use super::Write;
-use crate::history::{History, Hold, LimitedHold, Violation};
+use crate::checks::history::{History, Hold, LimitedHold, Violation};
 
 /// The result of an [audit](Audit::of).
 #[derive(Debug, Clone, Default)]
@@ -257,7 +257,7 @@ mod tests {
     use lock_core::backend::UNLIMITED;
 
     use super::*;
-    use crate::history::End;
+    use crate::checks::history::End;
 
     fn hold(name: &str, called: u64, granted: u64, until: u64, token: u64) -> Hold {
         Hold {

@@ -12,7 +12,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, JoinSet};
 
-use crate::history;
+use crate::checks::history;
 
 /// A resource that several processes write to under their locks. For each key, it rejects a write
 /// if it has already admitted one with a greater token.
