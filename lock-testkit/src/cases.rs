@@ -51,6 +51,7 @@ pub(crate) use sizes::{affordable, case_timeout, scaled};
 use steps::*;
 
 pub mod cancellation;
+pub(crate) mod child_processes;
 pub mod counted;
 mod cut_off;
 pub mod each_holder;
@@ -71,12 +72,14 @@ pub mod outages;
 pub mod ownership;
 pub mod past_loss;
 pub mod processes;
+pub(crate) mod progress;
 pub mod release;
 pub mod renewal;
 pub mod scale;
 pub mod shared;
 mod sizes;
 pub(crate) mod steps;
+pub(crate) mod timeouts;
 pub mod waiting;
 
 macro_rules! conformance_cases {
@@ -106,7 +109,8 @@ mod tests {
                     .strip_prefix("pub async fn ")
                     .and_then(|rest| rest.split('<').next());
                 if let Some(name) = name {
-                    let is_listed = crate::table::find(&format!("{promise}::{name}")).is_some();
+                    let is_listed =
+                        crate::runner::table::find(&format!("{promise}::{name}")).is_some();
                     assert!(is_listed, "{promise}::{name} is not in `list.rs`");
                 }
             }

@@ -211,10 +211,13 @@
 //!
 //! | Folder | Job |
 //! |---|---|
-//! | `src/cases/` | the conformance cases, one file for each promise |
+//! | `src/list.rs` | the one list of cases |
+//! | `src/cases/`, `src/extended/` | the conformance cases, one file for each promise, and their steps and time limits |
 //! | `src/deployment/` | the deployment cases, one module for each topic |
+//! | `src/runner/` | decides whether and when a case runs, runs it, and reports |
 //! | `src/suite/` | `TcpFixture` |
-//! | `src/list.rs`, `src/runner.rs` | the one list of cases, and their one runner |
+//! | `src/doubles/` | backends for tests: `Faulty`, `Scripted` and the reference store |
+//! | `src/checks/` | histories, linearizability, leaks and cancellation |
 //! | `tests/it/broken/` | stores that break one rule each. `table/` lists the cases that find each of them |
 //! | `tests/it/networked/` | the stores that fail the deployment cases |
 #![allow(
@@ -227,30 +230,22 @@
 )]
 
 mod ability;
-mod advice;
-mod busy_client;
 mod case;
 pub mod cases;
 mod checks;
-mod child_processes;
 pub mod deployment;
 mod doubles;
-mod erased;
 mod eventually;
 pub mod extended;
 mod fixture;
 mod gap;
 mod list;
-mod load;
 mod macros;
 mod mutations;
 #[cfg(target_os = "linux")]
 pub mod nemesis;
-mod progress;
 pub mod proxy;
 mod relay;
-mod report;
-mod run;
 mod runner;
 mod seed;
 #[cfg(unix)]
@@ -260,10 +255,7 @@ pub mod stall;
 mod strict;
 #[cfg(unix)]
 mod suite;
-mod table;
-mod tag;
 pub mod tcp_proxy;
-mod timeouts;
 pub mod wrong_clocks;
 
 pub use ability::Ability;
@@ -280,14 +272,14 @@ pub use eventually::{eventually, eventually_blocking};
 pub use fixture::Fixture;
 pub use gap::Gap;
 pub use mutations::{mutations, seeded_mutations};
-pub use report::Report;
-pub use run::{__run_test, run_case};
+pub use runner::fixture_case::{__run_test, run_case};
+pub use runner::report::Report;
+#[doc(hidden)]
+pub use runner::table::is_group as __is_group;
 pub use seed::seed;
 pub use skip::{not_applicable, skip};
 #[cfg(unix)]
 pub use suite::TcpFixture;
-#[doc(hidden)]
-pub use table::is_group as __is_group;
 
 /// What the expansion of [`backend_tests!`] uses.
 #[cfg(unix)]

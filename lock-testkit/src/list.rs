@@ -2,9 +2,9 @@
 
 /// Passes all cases to a macro, as `[arguments] section { group { case [Need] (Tag) .. } .. } ..`.
 ///
-/// A need is a [`Gap`](crate::Gap) that the store must not have. `table.rs` describes the sections,
-/// and `tag.rs` the tags. A new case belongs in the group of its promise, and then runs on every
-/// store.
+/// A need is a [`Gap`](crate::Gap) that the store must not have. `runner/table.rs` describes the
+/// sections, and `runner/tag.rs` the tags. A new case belongs in the group of its promise, and then
+/// runs on every store.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! __cases {

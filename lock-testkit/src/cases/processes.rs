@@ -15,8 +15,8 @@ use super::{
     eventually, eventually_within, hold, locks, loss, owner, refused, release, remaining,
     resolution, scaled, unrenewed, with_all,
 };
+use crate::cases::child_processes::{ChildContext, ChildProcesses};
 use crate::checks::history::History;
-use crate::child_processes::{ChildContext, ChildProcesses};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 

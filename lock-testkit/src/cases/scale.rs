@@ -16,10 +16,10 @@ use super::{
     cut_connections, eager, eventually, extra_latency, hold, is_free, is_paused, key, locks, owner,
     release, scaled, unrenewed, watched_locks, with_all,
 };
+use crate::cases::child_processes;
 use crate::cases::steps::loss_of;
 use crate::checks::history::History;
 use crate::checks::leak::{LeakCheck, resident};
-use crate::child_processes;
 use crate::doubles::faulty::{Effect, Faulty, Op};
 use crate::fixture::Fixture;
 use crate::seed::seed;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use lock_core::{LockBackend, LockKey, Moment};
 
 use super::steps::{MILLISECOND, inspect};
+use crate::cases::progress::{is_out_of_time, report_progress};
 use crate::fixture::Fixture;
-use crate::progress::{is_out_of_time, report_progress};
 use crate::skip::skip;
 
 fn is_long_run() -> bool {

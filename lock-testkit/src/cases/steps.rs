@@ -13,15 +13,15 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
+pub(crate) use crate::cases::progress::{is_out_of_time, report_progress};
+pub(crate) use crate::cases::timeouts::BOUND;
+use crate::cases::timeouts::time_out;
 use crate::checks::sweep::cancel_sweep;
 use crate::doubles::faulty::Faulty;
 use crate::eventually::happens_within;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
-pub(crate) use crate::progress::{is_out_of_time, report_progress};
 use crate::strict::is_strict;
-pub(crate) use crate::timeouts::BOUND;
-use crate::timeouts::time_out;
 
 /// A ttl that does not expire during a case.
 pub(crate) const HOLD: Duration = Duration::from_secs(30);

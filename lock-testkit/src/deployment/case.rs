@@ -3,9 +3,9 @@
 use std::fmt;
 
 use super::{Deployment, Servers};
-use crate::load::Load;
+use crate::runner::load::Load;
+use crate::runner::table::{self, Function, ROWS, Row};
 use crate::runner::{self, Plan};
-use crate::table::{self, Function, ROWS, Row};
 
 /// One deployment case. It prints itself as `topic::name`.
 #[derive(Debug, Clone, Copy)]

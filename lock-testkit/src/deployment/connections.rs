@@ -9,7 +9,7 @@ use super::Servers;
 use super::steps::*;
 use super::time_limits::{assert_in_time, check_deadline};
 use crate::cases::steps::{SECOND, eventually_within, hold, owner};
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::skip::not_applicable;
 use crate::tcp_proxy::TcpProxy;
 

@@ -14,7 +14,7 @@ use super::steps::*;
 use crate::cases::steps::{
     ANSWER, SECOND, attempt, eventually_within, owner, release, report_progress,
 };
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::skip::not_applicable;
 use crate::tcp_proxy::{Interception, LateCopy, TcpProxy};
 

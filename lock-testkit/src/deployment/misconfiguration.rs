@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::Servers;
 use super::steps::*;
 use crate::cases::steps::SECOND;
-use crate::erased::Client;
+use crate::runner::erased::Client;
 
 /// A backoff that doubles from one second allows three logins in this time, and a fixed delay
 /// eight.

@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::Servers;
 use super::steps::*;
 use crate::cases::steps::{eventually_within, hold};
-use crate::erased::Client;
+use crate::runner::erased::Client;
 
 /// The store restarts with a backup, in which three locks are free and have old tokens. A new, a
 /// lazy and a long-lived client each take one of them, and get a greater token than all earlier

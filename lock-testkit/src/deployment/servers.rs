@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 use super::steps::RECOVERY;
 use super::{Deployment, Password, User, UserChange};
 use crate::cases::steps::MILLISECOND;
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::tcp_proxy::TcpProxy;
 
 /// A started [`Deployment`] of any type: the argument of each case.

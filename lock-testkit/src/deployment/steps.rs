@@ -14,7 +14,7 @@ use super::Servers;
 use super::time_limits::assert_in_time;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
 use crate::deployment::held_locks::HeldLocks;
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::stall::fail_unless_stalled;
 use crate::tcp_proxy::TcpProxy;
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use lock_core::{LockError, LockGuard, LossReason};
 
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::stall::{fail_unless_stalled, measure_store};
 
 /// Runs `trial`, which returns an error if it misses a time limit, and panics for other failures.

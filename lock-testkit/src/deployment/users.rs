@@ -14,7 +14,7 @@ use super::Servers;
 use super::steps::*;
 use crate::cases::scaled;
 use crate::cases::steps::{SECOND, eventually_within, hold, owner, with_all};
-use crate::erased::Client;
+use crate::runner::erased::Client;
 
 /// What [`Deployment::change_user`](super::Deployment::change_user) does.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

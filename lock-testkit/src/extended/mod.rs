@@ -13,8 +13,8 @@ use lock_core::{
 };
 
 pub use self::model::random_requests_get_the_answers_of_the_model;
+use crate::cases::child_processes::{ChildContext, ChildProcesses};
 use crate::cases::steps::{HOLD, attempt, eventually, key, owner, release, take};
-use crate::child_processes::{ChildContext, ChildProcesses};
 use crate::fixture::Fixture;
 use crate::gap::Gap;
 use crate::skip::{not_applicable, skip};

@@ -5,10 +5,10 @@ use lock_core::backend::UNLIMITED;
 use lock_core::{Capabilities, LockBackend as _, Moment, Renew};
 
 use super::steps::{Comparison, OWNERS, Step};
+use crate::cases::progress::{is_out_of_time, report_progress};
 use crate::cases::steps::{is_paused, key};
 use crate::cases::{affordable, case_timeout, scaled};
 use crate::fixture::Fixture;
-use crate::progress::{is_out_of_time, report_progress};
 use crate::seed::seed;
 
 /// Two clients send random requests for one lock: attempts with limits, hand-overs, renewals,

@@ -10,9 +10,9 @@ use super::profile::Profile;
 use super::server::Server;
 use crate::case::Case;
 use crate::deployment::Deployment;
-use crate::erased::Client;
 use crate::fixture::{Constants, Fixture};
 use crate::gap::Gap;
+use crate::runner::erased::Client;
 use crate::tcp_proxy::TcpProxy;
 
 /// The store as one conformance case sees it.

@@ -14,12 +14,12 @@ use super::fixture::{Deployed, Served};
 use super::profile::{Profile, RecordFacts};
 use super::server::Server;
 use super::{TcpFixture, untested};
-use crate::child_processes::{ChildContext, set_current_test};
+use crate::cases::child_processes::{ChildContext, set_current_test};
 use crate::deployment::Servers;
-use crate::erased::Erased;
 use crate::gap::Gap;
+use crate::runner::erased::Erased;
+use crate::runner::table::{self, Function};
 use crate::runner::{self, Plan, block_on};
-use crate::table::{self, Function};
 
 type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 

@@ -8,7 +8,7 @@ use super::profile::Profile;
 use crate::ability::Ability;
 use crate::case::Case;
 use crate::gap::Gap;
-use crate::table::{ROWS, is_group};
+use crate::runner::table::{ROWS, is_group};
 
 /// Why a test does not apply.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]

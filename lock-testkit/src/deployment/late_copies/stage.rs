@@ -7,12 +7,12 @@ use lock_core::{DistributedLock, LockBackend as _, LockError, LockGuard, Locks};
 use tokio::time::{sleep, timeout};
 
 use crate::cases::steps::{BOUND, SECOND, eventually_within, hold, loss_of, with_all};
+use crate::cases::timeouts::time_out;
 use crate::deployment::Servers;
 use crate::deployment::servers::Network;
 use crate::deployment::steps::*;
-use crate::erased::Client;
+use crate::runner::erased::Client;
 use crate::tcp_proxy::{Interception, LateCopy};
-use crate::timeouts::time_out;
 
 /// The label of our owners. All requests about our entries contain it.
 pub(super) const LABEL: &str = "late-owner";

@@ -1,21 +1,29 @@
 //! Runs one case of any kind: decides whether it runs, waits for its turn, and limits its time.
 
+mod advice;
+mod busy_client;
+pub(crate) mod erased;
+pub(crate) mod fixture_case;
+pub(crate) mod load;
+pub(crate) mod report;
+pub(crate) mod table;
+mod tag;
+
 use std::fmt::Display;
 use std::pin::Pin;
 
 use tokio::runtime::Builder;
 use tokio::time::sleep;
 
-use crate::advice;
 use crate::case::Case;
 use crate::cases::case_timeout;
-use crate::child_processes::ChildContext;
-use crate::load::Load;
-use crate::progress::Progress;
+use crate::cases::child_processes::ChildContext;
+use crate::cases::progress::Progress;
+use crate::cases::timeouts::{StallWatch, time_out};
+use crate::runner::load::Load;
+use crate::runner::tag::Tag;
 use crate::skip::{not_applicable_as, skip_as};
 use crate::strict::is_strict;
-use crate::tag::Tag;
-use crate::timeouts::{StallWatch, time_out};
 
 pub(crate) type Body<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
 

@@ -2,11 +2,11 @@
 
 use std::sync::{Mutex, RwLock};
 
-use crate::busy_client;
 use crate::case::Case;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
-use crate::tag::Tag;
+use crate::runner::busy_client;
+use crate::runner::tag::Tag;
 
 /// Whether [`Fixture::SKIPS_HEAVY_CASES`] applies to `case`.
 pub(crate) fn is_skipped<F: Fixture>(case: &Case) -> bool {

@@ -186,7 +186,7 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
 mod tests {
     use super::*;
     use crate::cases::CASES;
-    use crate::table::{ROWS, is_group};
+    use crate::runner::table::{ROWS, is_group};
 
     #[test]
     fn each_case_has_advice() {

@@ -8,7 +8,7 @@ use crate::case::Case;
 use crate::cases::CASES;
 use crate::fixture::Fixture;
 use crate::gap::Gap;
-use crate::load;
+use crate::runner::load;
 
 /// Which cases run for a fixture, and which are skipped. It prints itself as a Markdown table.
 ///

@@ -3,14 +3,14 @@
 use lock_core::LockBackend as _;
 
 use crate::case::Case;
-use crate::child_processes::{self, ChildContext};
-use crate::erased::Erased;
+use crate::cases::child_processes::{self, ChildContext};
 use crate::fixture::Fixture;
 use crate::gap::{Declaration, Gap};
-use crate::load::{self, Load};
+use crate::runner::erased::Erased;
+use crate::runner::load::{self, Load};
+use crate::runner::table::{self, Function};
 use crate::runner::{self, Plan};
 use crate::skip::not_applicable_as;
-use crate::table::{self, Function};
 
 impl Case {
     /// Runs this case with a fixture of type `F`, like [`run_case`] with the function of this case.

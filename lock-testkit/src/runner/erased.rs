@@ -11,8 +11,8 @@ use lock_core::{
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
 };
 
-use crate::busy_client::{self, BusyClient};
 use crate::fixture::{Constants, Fixture};
+use crate::runner::busy_client::{self, BusyClient};
 
 /// A started fixture of any type.
 pub(crate) struct Erased {

@@ -10,8 +10,8 @@
 
 use crate::case::{Case, case};
 use crate::deployment::Servers;
-use crate::erased::Erased;
 use crate::runner::Body;
+use crate::runner::erased::Erased;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Function {
