@@ -12,6 +12,7 @@ use crate::commands::table;
 use crate::failure::Failure;
 use crate::log::print_error;
 use crate::options::args::{Candidates, List, Status};
+use crate::options::store_args::StoreArgs;
 use crate::store::local;
 use crate::store::{Connecting, Store, connect_to_one, open};
 
@@ -107,12 +108,28 @@ pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
     } else {
         list_as_lines(list).await?
     };
-    if print_lines(&text)? && count > MAX_LISTED {
+    if !print_lines(&text)? {
+        return Ok(0);
+    }
+    if list.store.prefix.is_empty() && is_redis(&list.store) {
+        print_error(
+            &"without --prefix, this list omits locks that have no fencing counter, such as most \
+             locks of a quorum",
+        );
+    }
+    if count > MAX_LISTED {
         print_error(&format_args!(
             "there are more than {MAX_LISTED} locks: use a longer --prefix to see the others"
         ));
     }
     Ok(0)
+}
+
+/// Whether one of the URLs names Redis or Valkey.
+fn is_redis(store: &StoreArgs) -> bool {
+    const SCHEMES: [&str; 6] = ["redis", "valkey", "fred+", "sentinel:", "unix:", "socket:"];
+    let mut urls = store.url.iter().flat_map(|urls| urls.split_whitespace());
+    !store.local && urls.any(|url| SCHEMES.iter().any(|scheme| url.starts_with(scheme)))
 }
 
 /// Returns the output and the number of locks found.

@@ -72,7 +72,7 @@ pub(crate) enum Task {
     #[command(after_long_help = format!("{}\n\n{}", help::WATCH, help::LOCK_JSON))]
     Watch(Watch),
     /// Print the locks that are held, with label, remaining time and fencing token
-    #[command(after_long_help = help::LOCK_JSON)]
+    #[command(after_long_help = format!("{}\n\n{}", help::LIST, help::LOCK_JSON))]
     List(List),
     /// Print the latest results of --once-per jobs, and whether a job is overdue
     #[command(after_long_help = help::JOBS)]

@@ -319,6 +319,11 @@ pub(crate) const STATUS: &str = "\
 `fencing token N at most` is an upper bound of the holder's token, a number that grows with each
 grant: a service can reserve up to 64 at once. The token of `fencelock run` and `lead` is N.";
 
+pub(crate) const LIST: &str = "\
+On Redis, the command walks over all keys once. With --prefix, it reads the strings and sorted sets
+under that prefix, which resets their idle times. Without --prefix, it reads only the keys that have
+a fencing counter. It then omits most locks of a quorum, and those taken with native commands.";
+
 /// The JSON fields that `status`, `watch` and `list` have in common.
 pub(crate) const LOCK_JSON: &str = "\
 JSON fields:

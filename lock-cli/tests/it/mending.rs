@@ -298,14 +298,16 @@ fn a_quorum_has_labels_and_a_bound_of_the_age_but_no_tokens() {
             .iter()
             .all(|it| it.cli(&["EXISTS", "k"]).integer() == 1)
     });
-    servers[1].cli(&["SET", "minority", &"a".repeat(32)]);
-    let table = operator.sees("list --table", 0, &["\"stuck\""]);
-    assert!(!table.contains("\n\"minority\""), "{table}");
+    servers[1].cli(&["SET", "k-minority", &"a".repeat(32)]);
+    operator.sees("list --table", 0, &["omits locks", "of a quorum"]);
+    let table = operator.sees("list --table --prefix k", 0, &["\"stuck\""]);
+    assert!(!table.contains("-minority"), "{table}");
+    assert!(!table.contains("omits locks"), "{table}");
     servers[0].stop();
     let parts = ["\"stuck\"", "or later", "token    none", "waiters: unknown"];
     operator.sees("status --all --key k", 0, &parts);
-    let parts = ["\"stuck\"", "at most", "leaves out \"minority\""];
-    operator.sees("list --table", 0, &parts);
+    let parts = ["\"stuck\"", "at most", "leaves out \"k-minority\""];
+    operator.sees("list --table --prefix k", 0, &parts);
     operator.sees("release --force --key k --if-token 1", 64, &["--label"]);
     operator.sees("release --force --key k --label other", 75, &["\"stuck\""]);
     operator.sees("release --force --key k --label stuck", 0, &["released"]);

@@ -1,7 +1,20 @@
-//! Listing locks, for operators. The search sends no scripts: an endpoint in front of several
-//! servers passes `SCAN` on to all of them, but a script only to one.
+//! Listing locks, for operators.
+//!
+//! The search walks over the keys of each server once. A lock's key is any name that its user
+//! chose, so only its value identifies it. But reading a value resets its idle time, which decides
+//! what a cache evicts. So the search reads only the keys that may be locks:
+//!
+//! | Prefix | Candidates | Consequence |
+//! |---|---|---|
+//! | given | all keys under it | the strings and sorted sets under the prefix are read |
+//! | empty | the keys that fencing counters name | locks without a counter are omitted |
+//!
+//! `SCAN`, `EXISTS` and `TYPE` do not reset idle times.
+//!
+//! The search sends no scripts: an endpoint in front of several servers passes `SCAN` on to all of
+//! them, but a script only to one.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use lock_core::Holder;
@@ -9,8 +22,10 @@ use lock_core::backend::kit::{JobKeys, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use crate::driver::Client;
+use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
+use crate::locks::keys;
 use crate::reply::Reply;
 
 /// How many keys one step of a scan examines. The step blocks the server for less than a
@@ -20,8 +35,14 @@ const KEYS_PER_STEP: &str = "1000";
 /// How many holders are read at the same time.
 const CONCURRENT_READS: usize = 100;
 
-/// The Redis type of a shared lock, and its first member: see `lua/prelude.lua`.
-const SHARED: &str = "zset";
+/// The pattern of fencing counters, with or without a hash tag in the lock's key.
+const COUNTERS: &str = "*:fencelock:*fence";
+
+/// How many keys one `EXISTS` tests, in each round of the search for held locks among released
+/// ones.
+const GROUP_SIZES: [usize; 2] = [200, 10];
+
+/// The first member of a shared lock: see `lua/prelude.lua`.
 const SHARED_MARK: &str = "#fencelock";
 
 /// How many separators in a key are tried as the end of its prefix.
@@ -34,28 +55,14 @@ impl<C: Client> Backend<C> {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        let pattern = pattern(prefix);
-        let mut keys = BTreeSet::new();
+        let mut keys = BTreeMap::new();
         for server in self.servers().await? {
-            for kind in ["string", SHARED] {
-                let mut cursor = "0".to_owned();
-                while keys.len() < at_most {
-                    let (next, mut names) = server.scan(&cursor, &pattern, kind).await?;
-                    // A helper entry is not a lock, and the user may lack the permission to read
-                    // it.
-                    names.retain(|key| LockKey::new(key).is_ok());
-                    keys.extend(server.locks_in(names, kind).await?);
-                    cursor = next;
-                    if cursor == "0" {
-                        break;
-                    }
-                }
-            }
+            server.search(prefix, at_most, &mut keys).await?;
         }
-        let keys: Vec<_> = keys.into_iter().take(at_most).collect();
+        let keys: Vec<_> = keys.into_values().take(at_most).collect();
         let mut locks = Vec::new();
         for some in keys.chunks(CONCURRENT_READS) {
-            for lock in join_all(some.iter().map(|key| boxed(self.find(key, prefix)))).await {
+            for lock in join_all(some.iter().map(|key| boxed(self.find(key)))).await {
                 locks.extend(lock?);
             }
         }
@@ -73,7 +80,7 @@ impl<C: Client> Backend<C> {
         for server in self.servers().await? {
             let mut cursor = "0".to_owned();
             while !jobs.is_full() {
-                let (next, names) = server.scan(&cursor, &pattern, "string").await?;
+                let (next, names) = server.scan(&cursor, &pattern, &["TYPE", "string"]).await?;
                 jobs.extend(names);
                 cursor = next;
                 if cursor == "0" {
@@ -84,65 +91,137 @@ impl<C: Client> Backend<C> {
         Ok(jobs.finish())
     }
 
-    /// One step of a search for keys of the type `kind`. Returns the next cursor, and the keys.
+    /// Adds the locks of this server to `found`, by their full keys, until it has `at_most`.
+    async fn search(
+        &self,
+        prefix: &str,
+        at_most: usize,
+        found: &mut BTreeMap<String, LockKey>,
+    ) -> Result<(), BackendError> {
+        let by_counters = prefix.is_empty();
+        let pattern = if by_counters {
+            COUNTERS.to_owned()
+        } else {
+            pattern(prefix)
+        };
+        let candidate = |name: &String| {
+            if by_counters {
+                lock_of_counter(name)
+            } else {
+                lock_under(prefix, name)
+            }
+        };
+        let mut tests_groups = by_counters;
+        let mut cursor = "0".to_owned();
+        while found.len() < at_most {
+            let (next, names) = self.scan(&cursor, &pattern, &[]).await?;
+            let mut keys: Vec<_> = names.iter().filter_map(candidate).collect();
+            if tests_groups {
+                tests_groups = self.remove_released(&mut keys).await?;
+            }
+            for key in self.locks_in(&keys).await? {
+                // A key has a counter for each prefix with which it was used. All servers and all
+                // walks must choose the same one.
+                let known = found.entry(key.as_str().to_owned());
+                let known = known.or_insert_with(|| key.clone());
+                if key.prefix().len() < known.prefix().len() {
+                    *known = key.clone();
+                }
+            }
+            cursor = next;
+            if cursor == "0" {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// One step of a walk, with further `options` of `SCAN`. Returns the next cursor, and the keys.
     async fn scan(
         &self,
         cursor: &str,
         pattern: &str,
-        kind: &str,
+        options: &[&str],
     ) -> Result<(String, Vec<String>), BackendError> {
-        let step = vec![
-            "SCAN",
-            cursor,
-            "MATCH",
-            pattern,
-            "COUNT",
-            KEYS_PER_STEP,
-            "TYPE",
-            kind,
-        ];
-        let reply = boxed(self.send_plain(&[step])).await?.pop();
+        let step = ["SCAN", cursor, "MATCH", pattern, "COUNT", KEYS_PER_STEP];
+        let reply = self.read(&[[&step, options].concat()]).await?.pop();
         let reply = reply.ok_or_else(unexpected_reply)?;
         parse_step(&reply.map_err(|failure| self.request_failed(&failure))?)
     }
 
-    /// Returns those of `names` that are locks. All of `names` have the type `kind`.
-    async fn locks_in(
-        &self,
-        names: Vec<String>,
-        kind: &str,
-    ) -> Result<impl Iterator<Item = String>, BackendError> {
-        let read = |name| match kind {
-            SHARED => vec!["ZSCORE", name, SHARED_MARK],
-            _ => vec!["GETRANGE", name, "0", "32"],
-        };
-        let reads: Vec<_> = names.iter().map(|name| read(name)).collect();
-        let values = if reads.is_empty() {
-            Vec::new()
-        } else {
-            boxed(self.send_plain(&reads)).await?
-        };
-        // An error means that the user may not read this key, or that it has moved.
-        let is_lock = move |value: &Result<Reply, _>| match value {
-            Ok(Reply::Text(value)) => kind == SHARED || starts_like_owner(value),
-            // RESP3 has a type for scores.
-            Ok(Reply::Other) => kind == SHARED,
-            _ => false,
-        };
-        let is_lock: Vec<_> = values.iter().map(is_lock).collect();
-        let locks = names.into_iter().zip(is_lock);
-        Ok(locks.filter_map(|(name, is_lock)| is_lock.then_some(name)))
+    /// Removes the groups of `keys` in which no key exists. A counter outlives its lock, so most
+    /// counters of a busy server belong to released locks, and one request can rule out many.
+    ///
+    /// Returns `false` if the server rejects that request. A cluster does so for keys in different
+    /// slots, and any server for a user without `+exists`.
+    async fn remove_released(&self, keys: &mut Vec<LockKey>) -> Result<bool, BackendError> {
+        for size in GROUP_SIZES {
+            if keys.len() <= size {
+                continue;
+            }
+            let tests = keys.chunks(size).map(|group| {
+                let names = group.iter().map(LockKey::as_str);
+                ["EXISTS"].into_iter().chain(names).collect()
+            });
+            let counts = self.read(&tests.collect::<Vec<_>>()).await?;
+            if counts.iter().any(Result::is_err) {
+                return Ok(false);
+            }
+            let groups = keys.chunks(size).zip(counts);
+            let groups = groups.filter(|(_, count)| !matches!(count, Ok(Reply::Number(0))));
+            *keys = groups.flat_map(|(group, _)| group).cloned().collect();
+        }
+        Ok(true)
     }
 
-    /// Returns the lock with this full key, or `None` if it has become free.
+    /// Returns those of `keys` whose values are locks.
     ///
-    /// The name of its fencing counter depends on the prefix that its holder uses. That is
-    /// `prefix`, or most likely a part of the key that ends with a separator.
-    async fn find(
+    /// It skips a key for which the server returns an error: the user may not read that key, or it
+    /// has moved.
+    async fn locks_in<'a>(&self, keys: &'a [LockKey]) -> Result<Vec<&'a LockKey>, BackendError> {
+        let types: Vec<_> = keys.iter().map(|key| vec!["TYPE", key.as_str()]).collect();
+        let (mut entries, mut reads) = (Vec::new(), Vec::new());
+        for (key, reply) in keys.iter().zip(self.read(&types).await?) {
+            let is_shared = match reply {
+                Ok(Reply::Text(name)) if name == b"string" => false,
+                Ok(Reply::Text(name)) if name == b"zset" => true,
+                _ => continue,
+            };
+            entries.push((key, is_shared));
+            reads.push(if is_shared {
+                vec!["ZSCORE", key.as_str(), SHARED_MARK]
+            } else {
+                vec!["GETRANGE", key.as_str(), "0", "32"]
+            });
+        }
+        let values = entries.into_iter().zip(self.read(&reads).await?);
+        let locks = values.filter(|((_, is_shared), value)| match value {
+            Ok(Reply::Text(value)) => *is_shared || starts_like_owner(value),
+            // RESP3 has a type for scores.
+            Ok(Reply::Other) => *is_shared,
+            _ => false,
+        });
+        Ok(locks.map(|((key, _), _)| key).collect())
+    }
+
+    /// Sends `commands` in one round trip, if there are any.
+    async fn read(
         &self,
-        key: &str,
-        prefix: &str,
-    ) -> Result<Option<(LockKey, Holder)>, BackendError> {
+        commands: &[Vec<&str>],
+    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
+        if commands.is_empty() {
+            return Ok(Vec::new());
+        }
+        boxed(self.send_plain(commands)).await
+    }
+
+    /// Returns the lock with the full key of `likely`, or `None` if it has become free.
+    ///
+    /// The name of its fencing counter depends on the prefix that its holder uses. That is the
+    /// prefix of `likely`, or probably a part of the key that ends with a separator.
+    async fn find(&self, likely: &LockKey) -> Result<Option<(LockKey, Holder)>, BackendError> {
+        let key = likely.as_str();
+        let prefix = likely.prefix();
         let separators = key.match_indices(|c: char| !c.is_alphanumeric());
         let ends = separators.map(|(index, separator)| index.saturating_add(separator.len()));
         let ends = [prefix.len()].into_iter().chain(ends.take(MAX_SEPARATORS));
@@ -169,6 +248,30 @@ impl<C: Client> Backend<C> {
             (found, _) => Ok(found),
         }
     }
+}
+
+/// The lock that has the fencing counter `name`. `None` for the counter of a helper entry, such as
+/// the note of a job.
+fn lock_of_counter(name: &str) -> Option<LockKey> {
+    let key = match name.strip_suffix(":fencelock:tag:fence") {
+        // This name does not depend on the prefix.
+        Some(key) => LockKey::new(key),
+        None => {
+            let (prefix, key) = name.strip_suffix("}:fencelock:fence")?.split_once('{')?;
+            LockKey::with_prefix(prefix, key.strip_prefix(prefix)?)
+        }
+    };
+    key.ok()
+        .filter(|key| keys::fence(key).is_ok_and(|counter| counter == name))
+}
+
+/// The lock that the key `name` may be. `None` for a helper entry, which the user may lack the
+/// permission to read.
+fn lock_under(prefix: &str, name: &str) -> Option<LockKey> {
+    // A key can be equal to the prefix, but a lock's name cannot be empty.
+    LockKey::with_prefix(prefix, name.strip_prefix(prefix)?)
+        .or_else(|_| LockKey::new(name))
+        .ok()
 }
 
 /// The pattern of keys that start with `prefix`.
@@ -209,5 +312,36 @@ fn parse_step(reply: &Reply) -> Result<(String, Vec<String>), BackendError> {
             _ => Err(unexpected_reply()),
         },
         _ => Err(unexpected_reply()),
+    }
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use lock_testkit::server::REDIS_KEY_VECTORS;
+
+    use super::*;
+
+    #[test]
+    fn a_counter_names_its_lock() {
+        let rows = REDIS_KEY_VECTORS.lines();
+        for row in rows.filter(|row| !row.starts_with('#') && !row.ends_with("error")) {
+            let cells: Vec<_> = row.split('\t').collect();
+            let key = lock_of_counter(cells[2]).expect(row);
+            assert_eq!(key.as_str(), [cells[0], cells[1]].concat());
+            assert_eq!(keys::fence(&key).unwrap(), cells[2]);
+        }
+    }
+
+    #[test]
+    fn other_keys_that_end_like_a_counter_name_no_lock() {
+        for name in [
+            "cache:fencelock:fence",
+            "cache:fencelock:tag:fence",
+            "shop:{cache}:fencelock:fence",
+            "{}:fencelock:fence",
+            "{job}:fencelock:done1:fencelock:tag:fence",
+        ] {
+            assert_eq!(lock_of_counter(name), None, "{name}");
+        }
     }
 }

@@ -2,6 +2,7 @@
 //! respond.
 
 use futures_util::future::join_all;
+use lock_core::ForceRelease;
 use lock_testkit::server::RedisCluster;
 
 use crate::setups::cluster::Cluster;
@@ -31,6 +32,14 @@ async fn locks_of_all_nodes_are_listed() {
     let listed = listing::list(&client, "listed:").await;
     let numbered = listed.iter().filter(|(_, token)| token.is_some());
     assert_eq!((listed.len(), numbered.count()), (10, 10), "{listed:?}");
+
+    // A node rejects one request for the keys of these released locks, which are in many slots.
+    for number in 0..100 {
+        works(&locks.lock(format!("released:{number}"))).await;
+    }
+    let mut all = client.list("", usize::MAX).await.unwrap();
+    all.retain(|(key, _)| key.prefix() == "listed:");
+    assert_eq!(all.len(), 10, "{all:?}");
 }
 
 #[tokio::test]

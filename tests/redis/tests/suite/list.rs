@@ -78,3 +78,89 @@ async fn a_lock_that_only_ends_like_a_wait_queue_is_listed() {
     let _guard = lock.try_acquire().await.unwrap();
     assert_eq!(list(&backend, "").await.len(), 1);
 }
+
+/// Runs the Lua `statement` for each `i` from 1 to `count`.
+fn fill(server: &RedisServer, count: u32, statement: &str) {
+    let script = format!("for i = 1, {count} do {statement} end");
+    server.cli(&["EVAL", &script, "0"]);
+}
+
+const RELEASED: &str = "redis.call('SET', 'shop:{shop:old:' .. i .. '}:fencelock:fence', i)";
+
+/// Holds an exclusive and a shared lock under the prefix `shop:`.
+async fn hold_two(server: &RedisServer) -> [LockGuard; 2] {
+    let locks = locks(server).await.with_prefix("shop:");
+    let writer = locks.lock("a").acquire().await.unwrap();
+    [writer, locks.lock("b").shared().acquire().await.unwrap()]
+}
+
+/// The number of commands with these names that the server has run.
+fn total(server: &RedisServer, commands: &[&str]) -> u64 {
+    commands.iter().map(|command| calls(server, command)).sum()
+}
+
+#[tokio::test]
+async fn a_list_without_a_prefix_walks_once_and_leaves_a_cache_idle() {
+    let (server, operator) = server_and_client().await;
+    let _guards = hold_two(&server).await;
+    fill(&server, 10_000, "redis.call('SET', 'page:' .. i, i)");
+    server.cli(&["ZADD", "scores", "1", "x"]);
+    server.cli(&["HSET", "user", "a", "b"]);
+    // `RESTORE` sets an idle time, so the test need not wait.
+    let foreign = ["page:1", "scores", "user"];
+    for key in foreign {
+        let age = "redis.call('RESTORE', KEYS[1], 0, redis.call('DUMP', KEYS[1]), 'REPLACE', \
+                   'IDLETIME', 5000)";
+        server.cli(&["EVAL", age, "1", key]);
+    }
+    server.cli(&["CONFIG", "RESETSTAT"]);
+
+    let listed = operator.list("", 10).await.unwrap();
+    let listed: Vec<_> = listed
+        .iter()
+        .map(|(key, _)| (key.prefix(), key.name()))
+        .collect();
+    assert_eq!(listed, [("shop:", "a"), ("shop:", "b")]);
+    for key in foreign {
+        let idle = server.cli(&["OBJECT", "IDLETIME", key]).integer();
+        assert!(idle >= 4000, "{key} was read: idle for {idle} s");
+    }
+    assert!(calls(&server, "scan") <= 12);
+    assert!(total(&server, &["exists", "type", "getrange", "zscore"]) <= 20);
+}
+
+#[tokio::test]
+async fn counters_of_released_locks_share_requests() {
+    let (server, operator) = server_and_client().await;
+    let _guards = hold_two(&server).await;
+    fill(&server, 10_000, RELEASED);
+    for prefix in ["", "shop:"] {
+        server.cli(&["CONFIG", "RESETSTAT"]);
+        assert_eq!(list(&operator, prefix).await.len(), 2);
+        let requests = total(&server, &["scan", "exists", "type", "getrange", "zscore"]);
+        assert!(requests <= 200, "{prefix:?}: {requests} requests");
+    }
+}
+
+#[tokio::test]
+async fn locks_are_found_among_released_ones_without_the_permission_exists() {
+    let server = RedisServer::start();
+    let _guards = hold_two(&server).await;
+    fill(&server, 3000, RELEASED);
+    server.add_user("few", "pw", "~* &* +@all -exists");
+    let operator = connected(server.url_for("few", "pw")).await;
+    assert_eq!(list(&operator, "").await.len(), 2);
+}
+
+#[tokio::test]
+async fn a_lock_without_a_counter_is_listed_only_under_a_prefix() {
+    let (server, operator) = server_and_client().await;
+    let _guards = hold_two(&server).await;
+    for name in ["a", "b"] {
+        let counter = format!("shop:{{shop:{name}}}:fencelock:fence");
+        assert_eq!(server.cli(&["DEL", &counter]).integer(), 1);
+    }
+    let expected = [("shop:a".to_owned(), None), ("shop:b".to_owned(), None)];
+    assert_eq!(list(&operator, "shop:").await, expected);
+    assert_eq!(list(&operator, "").await, []);
+}
