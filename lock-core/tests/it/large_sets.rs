@@ -10,8 +10,9 @@ use lock_testkit::{Effect, LeakCheck, Op, Scripted, cancel_sweep};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-/// The most requests that a set has in flight.
-const BATCH: usize = 100;
+/// The most requests that a set has in flight on a slow store, and on a fast one.
+const SLOW_BATCH: usize = 100;
+const FAST_BATCH: usize = 1000;
 
 /// The order of the names is that of their numbers.
 fn name(number: usize) -> String {
@@ -34,13 +35,22 @@ async fn ten_thousand_free_locks_are_taken_and_released_in_batches() {
     let backend = Scripted::honest().with_latency(5 * MS);
     let (guard, took) = timed(set(&backend, 10_000).acquire()).await;
     let guard = guard.unwrap();
-    assert!(took < 2 * SECOND, "{took:?}");
+    assert!(took < 200 * MS, "{took:?}");
     assert_eq!(backend.entries().len(), 10_000);
     assert_eq!(count(&backend, Op::Acquire), 10_000);
     guard.release().await.unwrap();
     assert!(is_free(&backend));
-    assert_eq!(most_at_once(&backend, Op::Acquire), BATCH);
-    assert_eq!(most_at_once(&backend, Op::Release), BATCH);
+    assert_eq!(most_at_once(&backend, Op::Acquire), FAST_BATCH);
+    assert_eq!(most_at_once(&backend, Op::Release), FAST_BATCH);
+}
+
+#[tokio::test(start_paused = true)]
+async fn batches_stay_small_on_a_slow_store() {
+    let backend = Scripted::honest().with_latency(OP / 8);
+    let guard = set(&backend, 500).acquire().await.unwrap();
+    guard.release().await.unwrap();
+    assert_eq!(most_at_once(&backend, Op::Acquire), SLOW_BATCH);
+    assert_eq!(most_at_once(&backend, Op::Release), SLOW_BATCH);
 }
 
 #[tokio::test(start_paused = true)]

@@ -11,19 +11,14 @@ use futures_util::future::join_all;
 
 use super::watch::LossWatch;
 use super::{LockSet, LockSetGuard};
-use crate::api::concurrent::BATCH_SIZE;
+use crate::api::concurrent::next_batch_size;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::policy::{LockOptions, MIN_DELAY, RetryCounter, RetryPolicy};
+use crate::policy::{LockOptions, MIN_DELAY, ResolvedOptions, RetryCounter, RetryPolicy};
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::timer;
 use crate::types::error::LockError;
-
-/// Each batch is this many times as large as the one before, up to [`BATCH_SIZE`]. The first one is
-/// a single lock, which decides between callers with the same set. After a busy lock the batches
-/// start small again, because the rest of a batch is taken and released needlessly.
-const GROWTH: usize = 10;
 
 /// One call that takes a set. Its time limit and its retries are for all locks together.
 pub(super) struct SetAcquirer<'a> {
@@ -87,26 +82,34 @@ impl<'a> SetAcquirer<'a> {
     }
 
     /// Takes the locks in order, in batches of growing size.
+    ///
+    /// The first batch is a single lock, which decides between callers with the same set. After a
+    /// busy lock the batches start small again, because the rest of a batch is taken and released
+    /// needlessly.
     async fn take_all(&self) -> Result<LockSetGuard, SetFailure> {
         let mut taken = Taken::new(&self.set.options);
+        // The first attempt reports invalid options.
+        let op_timeout = ResolvedOptions::new(&self.set.options)
+            .map_or(Duration::ZERO, |options| options.op_timeout());
         let mut size = 1;
         loop {
             let rest = self.set.locks.get(taken.guards.len()..).unwrap_or_default();
             if rest.is_empty() {
-                return taken.finish().await.map_err(SetFailure::Lost);
+                return taken.finish(op_timeout).await.map_err(SetFailure::Lost);
             }
             let batch = rest.get(..size).unwrap_or(rest);
             let options = self.set.options.clone().with_retry(self.retry_left());
             let is_last_try = !self.waits || batch.len() == 1 || options.retry().is_single();
             let attempts = batch.iter();
             let attempts = attempts.map(|lock| self.take(lock, &options, is_last_try));
+            let sent = Moment::now();
             let answers = taken.hold_during(join_all(attempts)).await;
             let answers = answers.map_err(SetFailure::Lost)?;
             self.retries.end_wait();
             // The guards after the first error are dropped, which releases their locks.
             let mut answers = answers.into_iter();
             size = match answers.try_for_each(|answer| answer.map(|guard| taken.add(guard))) {
-                Ok(()) => size.saturating_mul(GROWTH).min(BATCH_SIZE),
+                Ok(()) => next_batch_size(size, sent.elapsed(), op_timeout),
                 // Retry this lock alone. Its wait decides how long a rejection is retried.
                 Err(LockError::Backend { .. }) if !is_last_try => 1,
                 Err(error) if !is_last_try && error.is_retryable() => 1,
@@ -187,10 +190,10 @@ impl Taken {
         self.last_report = Moment::now();
     }
 
-    async fn finish(mut self) -> Result<LockSetGuard, LockError> {
+    async fn finish(mut self, op_timeout: Duration) -> Result<LockSetGuard, LockError> {
         if self.report_interval.is_some() {
             self.report_progress();
         }
-        LockSetGuard::new(self.guards).await
+        LockSetGuard::new(self.guards, op_timeout).await
     }
 }

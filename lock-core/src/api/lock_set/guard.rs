@@ -31,16 +31,20 @@ use crate::types::error::{LockError, LossReason};
 #[derive(Debug)]
 pub struct LockSetGuard {
     guards: Vec<LockGuard>,
+    op_timeout: Duration,
 }
 
 impl LockSetGuard {
     /// Makes sure that each lock has the minimum validity, and applies the policy of a drop.
-    pub(super) async fn new(guards: Vec<LockGuard>) -> Result<Self, LockError> {
+    pub(super) async fn new(
+        guards: Vec<LockGuard>,
+        op_timeout: Duration,
+    ) -> Result<Self, LockError> {
         // Only the validity afterwards counts, so errors are ignored.
-        join_in_batches(guards.iter().map(LockGuard::refresh).collect()).await;
+        join_in_batches(guards.iter().map(LockGuard::refresh).collect(), op_timeout).await;
         guards.iter().try_for_each(LockGuard::check_validity)?;
         let guards = guards.into_iter().map(LockGuard::received).collect();
-        Ok(Self { guards })
+        Ok(Self { guards, op_timeout })
     }
 
     /// The guards of the individual locks, in the order of their keys. Each has a key and a fencing
@@ -144,8 +148,8 @@ impl LockSetGuard {
         Ok(LossWatch::new(&self.guards).run(future).await?)
     }
 
-    /// Releases the locks in batches of 100, and waits for the responses. Takes at most one
-    /// operation timeout for each batch. After an error, the other locks are released in the
+    /// Releases the locks in batches of 100 to 1,000, and waits for the responses. Takes at most
+    /// one operation timeout for each batch. After an error, the other locks are released in the
     /// background.
     ///
     /// # Errors
@@ -167,7 +171,7 @@ impl LockSetGuard {
     pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let held = self.check();
         let released = self.guards.into_iter().map(LockGuard::release);
-        let released = join_in_batches(released.collect());
+        let released = join_in_batches(released.collect(), self.op_timeout);
         async move {
             match worst(released.await) {
                 // The lost lock may be in a batch that was not awaited.
@@ -214,7 +218,7 @@ impl LockSetGuard {
         period: Duration,
     ) -> impl Future<Output = Vec<Result<(), LockError>>> + Send + use<> {
         let kept = self.guards.into_iter().map(|guard| guard.keep_for(period));
-        join_in_batches(kept.collect())
+        join_in_batches(kept.collect(), self.op_timeout)
     }
 
     /// See [`LockGuard::finish`]. If a lock is lost, the others are not kept.
@@ -239,7 +243,7 @@ impl LockSetGuard {
 
     async fn release_by_policy(self) -> Vec<Result<(), LockError>> {
         let released = self.guards.into_iter().map(LockGuard::release_by_policy);
-        join_in_batches(released.collect()).await
+        join_in_batches(released.collect(), self.op_timeout).await
     }
 }
 
