@@ -144,7 +144,7 @@ impl<C: Client> Backend<C> {
         options: &[&str],
     ) -> Result<(String, Vec<String>), BackendError> {
         let step = ["SCAN", cursor, "MATCH", pattern, "COUNT", KEYS_PER_STEP];
-        let reply = self.read(&[[&step, options].concat()]).await?.pop();
+        let reply = self.pipeline(&[[&step, options].concat()]).await?.pop();
         let reply = reply.ok_or_else(unexpected_reply)?;
         parse_step(&reply.map_err(|failure| self.request_failed(&failure))?)
     }
@@ -163,7 +163,7 @@ impl<C: Client> Backend<C> {
                 let names = group.iter().map(LockKey::as_str);
                 ["EXISTS"].into_iter().chain(names).collect()
             });
-            let counts = self.read(&tests.collect::<Vec<_>>()).await?;
+            let counts = self.pipeline(&tests.collect::<Vec<_>>()).await?;
             if counts.iter().any(Result::is_err) {
                 return Ok(false);
             }
@@ -181,7 +181,7 @@ impl<C: Client> Backend<C> {
     async fn locks_in<'a>(&self, keys: &'a [LockKey]) -> Result<Vec<&'a LockKey>, BackendError> {
         let types: Vec<_> = keys.iter().map(|key| vec!["TYPE", key.as_str()]).collect();
         let (mut entries, mut reads) = (Vec::new(), Vec::new());
-        for (key, reply) in keys.iter().zip(self.read(&types).await?) {
+        for (key, reply) in keys.iter().zip(self.pipeline(&types).await?) {
             let is_shared = match reply {
                 Ok(Reply::Text(name)) if name == b"string" => false,
                 Ok(Reply::Text(name)) if name == b"zset" => true,
@@ -194,7 +194,7 @@ impl<C: Client> Backend<C> {
                 vec!["GETRANGE", key.as_str(), "0", "32"]
             });
         }
-        let values = entries.into_iter().zip(self.read(&reads).await?);
+        let values = entries.into_iter().zip(self.pipeline(&reads).await?);
         let locks = values.filter(|((_, is_shared), value)| match value {
             Ok(Reply::Text(value)) => *is_shared || starts_like_owner(value),
             // RESP3 has a type for scores.
@@ -205,7 +205,7 @@ impl<C: Client> Backend<C> {
     }
 
     /// Sends `commands` in one round trip, if there are any.
-    async fn read(
+    async fn pipeline(
         &self,
         commands: &[Vec<&str>],
     ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
