@@ -109,7 +109,7 @@ pub use api::blocking;
 #[cfg(feature = "mock")]
 pub use api::mock;
 #[doc(hidden)]
-pub use backend::{force, observed, plaintext_password as __plaintext_password, threaded};
+pub use backend::{force, observed, threaded};
 pub use types::{fencing, name};
 
 pub use api::any::{AnyLock, AnyLockGuard};
@@ -162,7 +162,7 @@ pub use name::{LockName, NameWriter};
 #[doc(hidden)]
 pub use observed::{BackendCall, Observed, Observer};
 #[doc(hidden)]
-pub use policy::{Delays, GuardPolicy, LocalHandoff, MAX_TTL, MIN_TTL, PassingOn};
+pub use policy::{Delays, GuardPolicy, LocalHandoff, MAX_TTL, MIN_TTL};
 
 #[doc(hidden)]
 pub use threaded::{BlockingBackend, Threaded};

@@ -169,7 +169,7 @@ fn options(arguments: &Arguments) -> TokenStream {
         false => quote!(.with_renewal(#krate::RenewalPolicy::never())),
     });
     let shared = arguments.shared.then(|| quote!(.shared()));
-    let at_most = arguments.at_most.map(|holders| quote!(.at_most(#holders)));
+    let at_most = arguments.at_most.map(|holders| quote!(.permits(#holders)));
     let once = arguments.once_per.as_ref();
     let once = once.map(|per| quote!(.once_per(#krate::Per::#per)));
     let any_result = arguments.any_result.then(|| quote!(.any_result()));

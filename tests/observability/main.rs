@@ -83,7 +83,7 @@ async fn life(backend: &Scripted) {
             .unwrap_err()
             .is_busy()
     );
-    let brief = RetryPolicy::every(MS).at_most(1);
+    let brief = RetryPolicy::every(MS).max_retries(1);
     let timed_out = locks.lock("secret-name").with_retry(brief).acquire().await;
     assert!(matches!(timed_out, Err(LockError::TimedOut { .. })));
     sleep(TTL).await;

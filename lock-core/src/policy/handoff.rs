@@ -48,10 +48,6 @@ pub struct LocalHandoff {
     linger: Duration,
 }
 
-/// An alias of [`LocalHandoff`].
-#[doc(hidden)]
-pub type PassingOn = LocalHandoff;
-
 impl Default for LocalHandoff {
     /// At most 64 times, within 5 ms.
     fn default() -> Self {

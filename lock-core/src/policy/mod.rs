@@ -10,7 +10,7 @@ mod retry_counter;
 mod setters;
 
 pub use guard::GuardPolicy;
-pub use handoff::{LocalHandoff, PassingOn};
+pub use handoff::LocalHandoff;
 pub(crate) use options::{DEFAULT_RECHECK, DEFAULT_TTL};
 pub use options::{LockOptions, MAX_TTL, MIN_TTL};
 pub use renewal::RenewalPolicy;

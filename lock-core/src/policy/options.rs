@@ -116,13 +116,6 @@ impl LockOptions {
         self
     }
 
-    /// An alias of [`with_local_handoff`](Self::with_local_handoff).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn with_passing_on(self, handoff: LocalHandoff) -> Self {
-        self.with_local_handoff(handoff)
-    }
-
     /// A label that others see while the lock is held, such as host and process id: at most 128
     /// bytes without control characters. It is visible to everything that can read the store.
     /// Default: none.
@@ -257,13 +250,6 @@ impl LockOptions {
     /// See [`with_local_handoff`](Self::with_local_handoff).
     #[must_use]
     pub const fn local_handoff(&self) -> LocalHandoff {
-        self.local_handoff
-    }
-
-    /// An alias of [`local_handoff`](Self::local_handoff).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn passing_on(&self) -> LocalHandoff {
         self.local_handoff
     }
 

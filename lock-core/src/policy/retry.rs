@@ -124,13 +124,6 @@ impl RetryPolicy {
         self
     }
 
-    /// The same as [`max_retries`](Self::max_retries).
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn at_most(self, retries: u32) -> Self {
-        self.max_retries(retries)
-    }
-
     /// Gives up after waiting for `wait`; zero means one attempt. An attempt that has started may
     /// finish, which takes up to the operation timeout longer.
     #[must_use]
@@ -269,16 +262,16 @@ mod tests {
     #[test]
     fn never_means_one_attempt() {
         assert_eq!(RetryPolicy::never().delays().count(), 0);
-        assert_eq!(RetryPolicy::every(MS).at_most(0).delays().count(), 0);
+        assert_eq!(RetryPolicy::every(MS).max_retries(0).delays().count(), 0);
     }
 
     #[test]
     fn delays_are_limited_in_number_and_never_zero() {
-        let policy = RetryPolicy::every(Duration::ZERO).at_most(2);
+        let policy = RetryPolicy::every(Duration::ZERO).max_retries(2);
         assert_eq!(policy.delays().collect::<Vec<_>>(), [MS, MS]);
         assert_eq!(
             RetryPolicy::every(Duration::MAX)
-                .at_most(u32::MAX)
+                .max_retries(u32::MAX)
                 .delays()
                 .next(),
             Some(Duration::MAX)
@@ -318,9 +311,15 @@ mod tests {
     fn a_wait_has_a_time_limit_by_default() {
         let policy = RetryPolicy::default();
         assert_eq!(policy.wait_limit(), Some(30_000 * MS));
-        assert_eq!(policy.give_up_after(MS).at_most(3).wait_limit(), Some(MS));
-        assert_eq!(policy.at_most(3).give_up_after(MS).wait_limit(), Some(MS));
-        assert_eq!(policy.at_most(3).wait_limit(), None);
+        assert_eq!(
+            policy.give_up_after(MS).max_retries(3).wait_limit(),
+            Some(MS)
+        );
+        assert_eq!(
+            policy.max_retries(3).give_up_after(MS).wait_limit(),
+            Some(MS)
+        );
+        assert_eq!(policy.max_retries(3).wait_limit(), None);
         assert_eq!(policy.wait_forever().wait_limit(), None);
     }
 }

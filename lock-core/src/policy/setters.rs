@@ -46,13 +46,6 @@ macro_rules! option_setters {
             self.map_options(|options| options.with_local_handoff(handoff))
         }
 
-        /// An alias of [`with_local_handoff`](Self::with_local_handoff).
-        #[doc(hidden)]
-        #[must_use]
-        pub fn with_passing_on(self, handoff: LocalHandoff) -> Self {
-            self.with_local_handoff(handoff)
-        }
-
         /// A label that others see while the lock is held: see [`LockOptions::with_label`].
         /// Default: none.
         #[must_use]

@@ -51,10 +51,13 @@ fn a_wait_stays_unless_the_new_policy_has_its_own() {
     let options = LockOptions::default().with_wait(5 * SECOND);
     let wait = |retry| options.clone().with_retry(retry).retry().wait_limit();
     assert_eq!(wait(RetryPolicy::every(MS)), Some(5 * SECOND));
-    assert_eq!(wait(RetryPolicy::every(MS).at_most(3)), Some(5 * SECOND));
+    assert_eq!(
+        wait(RetryPolicy::every(MS).max_retries(3)),
+        Some(5 * SECOND)
+    );
     assert_eq!(wait(RetryPolicy::every(MS).give_up_after(MS)), Some(MS));
     assert_eq!(wait(RetryPolicy::every(MS).wait_forever()), None);
-    let unset = LockOptions::default().with_retry(RetryPolicy::every(MS).at_most(3));
+    let unset = LockOptions::default().with_retry(RetryPolicy::every(MS).max_retries(3));
     assert_eq!(unset.retry().wait_limit(), None);
 }
 

@@ -127,7 +127,7 @@ async fn a_wait_that_counts_its_retries_gets_its_slot_in_turn() {
     let locks = locks(&backend);
     let _waiters = fill_window(&backend, &locks).await;
     busy_and_slow(&backend);
-    let policy = RetryPolicy::every(SECOND).at_most(1);
+    let policy = RetryPolicy::every(SECOND).max_retries(1);
     let lock = locks.lock("k").with_retry(policy.wait_forever());
     let (result, took) = timed(lock.acquire()).await;
     // At most 640 requests are ahead of each of its two turns, and each of them times out.

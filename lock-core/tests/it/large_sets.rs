@@ -137,7 +137,7 @@ async fn retries_count_for_all_locks_together() {
                 attempts.next(Effect::FailBefore(refused()));
             }
         }
-        let retry = RetryPolicy::every(SECOND).at_most(retries);
+        let retry = RetryPolicy::every(SECOND).max_retries(retries);
         let taken = set(&backend, 2).with_retry(retry).acquire().await;
         assert_eq!(taken.is_ok(), is_enough, "{retries}");
     }
@@ -150,7 +150,7 @@ async fn a_wait_that_a_release_ends_uses_up_no_retry() {
     for number in 0..5 {
         holders.push(locks(&backend).lock(name(number)).acquire().await.unwrap());
     }
-    let set = set(&backend, 5).with_retry(RetryPolicy::every(TTL).at_most(1));
+    let set = set(&backend, 5).with_retry(RetryPolicy::every(TTL).max_retries(1));
     let waiting = spawn(async move { set.acquire().await });
     for holder in holders {
         sleep(SECOND).await;
@@ -165,7 +165,7 @@ async fn retries_do_not_begin_again_when_a_lock_ends_during_the_wait() {
         let backend = Scripted::honest();
         backend.steal(&name(1), 24 * HOUR);
         let set = set(&backend, 2).with_renewal(RenewalPolicy::default().hold_at_most(hold));
-        let set = set.with_retry(RetryPolicy::every(SECOND).at_most(5));
+        let set = set.with_retry(RetryPolicy::every(SECOND).max_retries(5));
         let ended = timeout(10 * SECOND, set.acquire()).await;
         assert!(ended.expect("the call gives up").is_err());
     }

@@ -208,7 +208,7 @@ async fn a_local_holder_answers_busy_without_a_round_trip() {
     assert!(left <= remaining && remaining < TTL, "{remaining:?}");
     for policy in [
         RetryPolicy::never(),
-        RetryPolicy::every(SECOND).at_most(0),
+        RetryPolicy::every(SECOND).max_retries(0),
         RetryPolicy::default().give_up_after(Duration::ZERO),
     ] {
         let waiting = lock.clone().with_retry(policy);
@@ -247,7 +247,7 @@ async fn an_attempt_behind_a_waiter_is_not_busy_while_the_store_is_down() {
             let backend = Scripted::honest();
             backend.on(Op::Acquire).always(effect.clone());
             let lock = lock(&backend);
-            let _waiting = waiters(&patient(lock.clone()).at_most(at_most), 3).await;
+            let _waiting = waiters(&patient(lock.clone()).permits(at_most), 3).await;
             // During the first attempt of the waiter, and after several.
             for pause in [MS, 10 * SECOND] {
                 sleep(pause).await;
@@ -376,14 +376,18 @@ async fn retries_are_counted_in_the_queue_too() {
         let backend = Scripted::honest().with_wakeups(wakeups);
         let lock = lock(&backend);
         let guard = lock.acquire().await.unwrap();
-        let policy = RetryPolicy::every(300 * MS).at_most(3);
+        let policy = RetryPolicy::every(300 * MS).max_retries(3);
         let counted = lock.clone().with_retry(policy);
         let (answer, took) = timed(counted.acquire()).await;
         assert!(answer.unwrap_err().is_busy());
         assert!(is_about(took, 900 * MS), "{took:?}");
         assert_eq!(count(&backend, Op::Acquire), 1, "no one was sent");
         // Becoming the head is not a retry.
-        let waiting = waiter(&lock.clone().with_retry(RetryPolicy::every(HOUR).at_most(1)));
+        let waiting = waiter(
+            &lock
+                .clone()
+                .with_retry(RetryPolicy::every(HOUR).max_retries(1)),
+        );
         sleep(SECOND).await;
         guard.release().await.unwrap();
         drop(soon("a turn", waiting).await.unwrap().unwrap());
@@ -395,7 +399,7 @@ async fn retries_continue_after_becoming_the_head() {
     let backend = Scripted::honest();
     let lock = lock(&backend);
     let guard = lock.acquire().await.unwrap();
-    let policy = RetryPolicy::every(300 * MS).at_most(4);
+    let policy = RetryPolicy::every(300 * MS).max_retries(4);
     let waiting = spawn({
         let lock = lock.clone().with_retry(policy);
         async move { timed(lock.acquire()).await }

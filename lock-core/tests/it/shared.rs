@@ -54,10 +54,10 @@ async fn unsupported_locks_and_bad_limits_send_nothing() {
             assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
         }
     }
-    let error = lock.clone().at_most(0).acquire().await.unwrap_err();
+    let error = lock.clone().permits(0).acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
     assert!(backend.calls().is_empty());
-    assert!(lock.at_most(1).acquire().await.is_ok(), "exclusive");
+    assert!(lock.permits(1).acquire().await.is_ok(), "exclusive");
 }
 
 // A single attempt waits for earlier releases of its process

@@ -234,7 +234,7 @@ async fn the_claim_of_a_frozen_waiter_delays_others_for_three_seconds_at_most() 
 #[tokio::test(start_paused = true)]
 async fn neither_a_claim_nor_a_failed_look_makes_a_wait_fail_or_last_longer() {
     let limit = 100 * MS;
-    let counted = RetryPolicy::every(limit).at_most(1);
+    let counted = RetryPolicy::every(limit).max_retries(1);
     for retry in [RetryPolicy::default().give_up_after(limit), counted] {
         for effect in [
             Effect::Honest,

@@ -65,8 +65,8 @@ async fn a_wait_of_zero_is_one_attempt_and_no_subscription() {
         RetryPolicy::never(),
         RetryPolicy::never().wait_forever(),
         RetryPolicy::default().give_up_after(Duration::ZERO),
-        RetryPolicy::every(MS).at_most(0),
-        RetryPolicy::backoff(MS, MS).at_most(0).wait_forever(),
+        RetryPolicy::every(MS).max_retries(0),
+        RetryPolicy::backoff(MS, MS).max_retries(0).wait_forever(),
     ];
     for policy in one_attempt {
         let backend = with_wakeups();
@@ -79,7 +79,7 @@ async fn a_wait_of_zero_is_one_attempt_and_no_subscription() {
 #[tokio::test(start_paused = true)]
 async fn attempts_follow_the_delay_and_the_limit() {
     let backend = without_wakeups();
-    let policy = RetryPolicy::every(100 * MS).at_most(3);
+    let policy = RetryPolicy::every(100 * MS).max_retries(3);
     let took = timed_out(&backend, policy).await;
     let at = times(&backend, Op::Acquire);
     assert_eq!(at.len(), 4);
@@ -99,7 +99,7 @@ async fn attempts_follow_the_delay_and_the_limit() {
 #[tokio::test(start_paused = true)]
 async fn backoff_doubles_up_to_its_limit() {
     let backend = without_wakeups();
-    let policy = RetryPolicy::backoff(10 * MS, 100 * MS).at_most(50);
+    let policy = RetryPolicy::backoff(10 * MS, 100 * MS).max_retries(50);
     timed_out(&backend, policy).await;
     let gaps = gaps(&backend);
     assert_eq!(gaps.len(), 50);
@@ -117,9 +117,9 @@ async fn delays_last_at_least_a_millisecond() {
     let hasty = [
         RetryPolicy::every(Duration::ZERO),
         RetryPolicy::every(Duration::from_nanos(1)),
-        RetryPolicy::every(Duration::ZERO).at_most(u32::MAX),
+        RetryPolicy::every(Duration::ZERO).max_retries(u32::MAX),
         RetryPolicy::backoff(Duration::ZERO, Duration::ZERO),
-        RetryPolicy::backoff(SECOND, Duration::ZERO).at_most(u32::MAX),
+        RetryPolicy::backoff(SECOND, Duration::ZERO).max_retries(u32::MAX),
     ];
     for policy in hasty {
         let backend = without_wakeups();
@@ -139,7 +139,7 @@ async fn delays_last_at_least_a_millisecond() {
 async fn delays_end_with_the_wait() {
     let slow = [
         RetryPolicy::every(Duration::MAX),
-        RetryPolicy::every(HOUR).at_most(u32::MAX),
+        RetryPolicy::every(HOUR).max_retries(u32::MAX),
         RetryPolicy::backoff(Duration::MAX, Duration::MAX),
         RetryPolicy::backoff(HOUR, HOUR),
     ];
@@ -173,7 +173,7 @@ async fn a_wait_has_a_time_limit_by_default() {
 #[tokio::test(start_paused = true)]
 async fn wake_ups_do_not_use_up_retries() {
     let backend = with_wakeups();
-    let lock = lock(&backend).with_retry(RetryPolicy::every(SECOND).at_most(2));
+    let lock = lock(&backend).with_retry(RetryPolicy::every(SECOND).max_retries(2));
     let waiter = spawn(async move { timed(lock.acquire()).await });
     for _ in 0..20 {
         sleep(50 * MS).await;
@@ -191,7 +191,7 @@ async fn wake_ups_do_not_use_up_retries() {
 async fn an_attempt_after_the_expected_expiry_is_not_a_retry() {
     let backend = Scripted::honest();
     backend.steal("k", 300 * MS);
-    let lock = lock(&backend).with_retry(RetryPolicy::every(HOUR).at_most(1));
+    let lock = lock(&backend).with_retry(RetryPolicy::every(HOUR).max_retries(1));
     let (answer, took) = timed(lock.acquire()).await;
     assert!(answer.is_ok() && is_about(took, 300 * MS), "{took:?}");
 }
@@ -462,7 +462,7 @@ async fn counted_retries_end_with_the_stores_error() {
     for error in [refused(), cut()] {
         let backend = Scripted::honest();
         backend.on(Op::Acquire).always(Effect::FailBefore(error));
-        let lock = lock(&backend).with_retry(RetryPolicy::every(100 * MS).at_most(2));
+        let lock = lock(&backend).with_retry(RetryPolicy::every(100 * MS).max_retries(2));
         let (answer, took) = timed(lock.acquire()).await;
         let error = answer.unwrap_err();
         assert!(error.is_retryable() && !error.is_busy(), "{error:?}");

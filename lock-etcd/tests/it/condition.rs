@@ -185,7 +185,7 @@ async fn each_lock_of_a_set_has_a_condition_that_lasts_while_the_lock_is_kept() 
 async fn readers_and_semaphores_have_no_condition() {
     need_etcd!();
     let (backend, locks) = clients(&SHARED).await;
-    for lock in [locks.lock("read").shared(), locks.lock("two").at_most(2)] {
+    for lock in [locks.lock("read").shared(), locks.lock("two").permits(2)] {
         let guard = lock.acquire().await.unwrap();
         assert_unsupported(&backend.write_condition(guard.loss()).unwrap_err());
     }

@@ -143,7 +143,7 @@ async fn readers_pass_and_a_semaphore_or_a_forced_lock_fails_in_any_sql_mode() {
         reader.acquire().await.unwrap(),
         reader.acquire().await.unwrap(),
     ];
-    let permit = locks.lock("counted").at_most(2).acquire().await.unwrap();
+    let permit = locks.lock("counted").permits(2).acquire().await.unwrap();
     for mode in modes {
         let check = |guard: &lock_core::LockGuard| {
             let statement = backend.check_statement(guard.loss()).unwrap();

@@ -10,11 +10,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream::{self, StreamExt as _};
-use lock_core::__plaintext_password as plaintext_password;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
     CredentialsSource, LoginPauses, LoginTimeout, Resolver, boxed, first_to_answer, warn,
 };
+use lock_core::backend::plaintext_password;
 use lock_core::backend::{BackendError, BackendErrorCause};
 use tokio_postgres::config::{SslMode, TargetSessionAttrs};
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};

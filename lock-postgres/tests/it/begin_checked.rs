@@ -74,7 +74,7 @@ async fn the_transaction_of_a_reader_keeps_writers_out_and_a_semaphore_is_refuse
     assert!(lock(&backend).try_acquire().await.unwrap_err().is_busy());
     transaction.commit().await.unwrap();
 
-    let counted = lock(&backend).at_most(2).acquire().await.unwrap();
+    let counted = lock(&backend).permits(2).acquire().await.unwrap();
     let error = backend
         .begin_checked(&mut client, &counted)
         .await

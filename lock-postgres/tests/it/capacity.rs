@@ -49,7 +49,7 @@ async fn assert_no_loss(
     let mut burst = JoinSet::new();
     for number in 0..callers {
         // Attempts for semaphores share no statement.
-        let lock = locks.lock(("burst", number)).at_most(1 + number % 2);
+        let lock = locks.lock(("burst", number)).permits(1 + number % 2);
         burst.spawn(async move {
             loop {
                 drop(lock.acquire().await);

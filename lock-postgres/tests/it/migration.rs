@@ -16,7 +16,7 @@ async fn a_running_process_gets_shared_locks_with_the_migration_and_keeps_its_lo
     assert_eq!(server.sql(COLUMNS), "4", "`create_table` changes no table");
     let (held, me) = (key("held"), owner());
     take(&backend, &held, &me).await;
-    for several in [lock(&backend).shared(), lock(&backend).at_most(2)] {
+    for several in [lock(&backend).shared(), lock(&backend).permits(2)] {
         let error = several.acquire().await.unwrap_err();
         assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
         assert_says(&error, "MIGRATION");

@@ -107,7 +107,7 @@ impl World {
                 sim.state().jump += 60 * SECOND;
             }
             let (dies, ttl) = (rng.bool(), MS * rng.u32(3000..8000));
-            let mut lock = locks.lock("k").at_most(limit).with_ttl(ttl);
+            let mut lock = locks.lock("k").permits(limit).with_ttl(ttl);
             if dies {
                 lock = lock.with_renewal(RenewalPolicy::never());
             }

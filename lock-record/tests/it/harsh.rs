@@ -103,7 +103,7 @@ fn a_release_that_counts_as_refused_is_no_loss() {
             ..HARSH
         };
         let sim = Sim::new(config, seed);
-        let lock = || sim.process().lock("k").at_most(1 + seed as u32 % 2);
+        let lock = || sim.process().lock("k").permits(1 + seed as u32 % 2);
         let (holder, rival, mut turns) = (lock(), lock(), 0);
         let run = holder.run(async |_| {
             sleep(SECOND).await;

@@ -40,7 +40,7 @@ async fn a_waiter_takes_over_after_the_ttl_also_without_stamps() {
 #[tokio::test(start_paused = true)]
 async fn readers_that_renew_do_not_keep_a_dead_one_alive() {
     let sim = Sim::new(USUAL, 1);
-    let reader = || sim.process().lock("k").at_most(2);
+    let reader = || sim.process().lock("k").permits(2);
     let dead = reader().with_ttl(3600 * SECOND).try_acquire().await;
     dead.unwrap().leave_to_expire();
     // Each of them lives too briefly to watch the dead one for its ttl.

@@ -6,11 +6,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::__plaintext_password::is_local;
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::{
     CredentialsSource, LoginPauses, LoginTimeout, RecoveryPause, Resolver,
 };
+use lock_core::backend::plaintext_password::is_local;
 
 use crate::connect::server_url::TlsFiles;
 use crate::errors::failure::{Failure, FailureKind};

@@ -20,9 +20,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use lock_core::__plaintext_password as plaintext_password;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{PerRuntime, boxed};
+use lock_core::backend::plaintext_password;
 use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connect::dial::Subscription;

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use lock_core::__plaintext_password as plaintext_password;
 use lock_core::backend::kit::boxed;
+use lock_core::backend::plaintext_password;
 use lock_core::backend::{BackendError, Moment};
 
 use crate::connect::dial::{Connected, connect};

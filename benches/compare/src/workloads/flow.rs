@@ -51,7 +51,7 @@ pub(crate) fn semaphore(environment: &Environment, arguments: &Arguments) -> Out
     let second = Duration::from_millis(arguments.size(1000) as u64);
     let title = "Flow: 60 users of 50 permits, 5 ms from the server";
     compare(title, environment, arguments, 60, async |locks| {
-        let users = locks.into_iter().map(|lock| lock.at_most(50));
+        let users = locks.into_iter().map(|lock| lock.permits(50));
         let users = Users::start(users.collect(), Duration::from_millis(200));
         sleep(second).await;
         let seen = users.observe(3 * second).await;

@@ -294,7 +294,7 @@ async fn take(
     if run.shared {
         locks = locks.shared();
     } else if let Some(holders) = run.at_most {
-        locks = locks.at_most(holders);
+        locks = locks.permits(holders);
     }
     let guard = match waits {
         true => locks.acquire().await?,

@@ -49,13 +49,6 @@ impl DistributedLock {
         self
     }
 
-    /// The same as [`permits`](Self::permits).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn at_most(self, holders: u32) -> Self {
-        self.permits(holders)
-    }
-
     /// The key of the lock.
     #[must_use]
     pub fn key(&self) -> &LockKey {

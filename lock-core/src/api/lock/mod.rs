@@ -161,13 +161,6 @@ impl DistributedLock {
         self
     }
 
-    /// The same as [`permits`](Self::permits).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn at_most(self, holders: u32) -> Self {
-        self.permits(holders)
-    }
-
     option_setters!();
 
     pub(crate) fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {

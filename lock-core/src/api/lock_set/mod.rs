@@ -70,13 +70,6 @@ impl LockSet {
         self.map(|lock| lock.permits(holders))
     }
 
-    /// The same as [`permits`](Self::permits).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn at_most(self, holders: u32) -> Self {
-        self.permits(holders)
-    }
-
     option_setters!();
 
     pub(crate) fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {

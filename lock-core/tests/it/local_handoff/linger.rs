@@ -98,7 +98,7 @@ async fn some_contended_locks_do_not_linger() {
     let (option, bound) = (endless().with_linger(LINGER), Scripted::honest());
     for (case, backend, lock) in [
         ("no option", &backend, handing_off(&backend)),
-        ("shared", &backend, lingering(&backend).at_most(2)),
+        ("shared", &backend, lingering(&backend).permits(2)),
         (
             "one token",
             &backend,
@@ -189,7 +189,7 @@ async fn a_caller_that_cannot_take_the_lease_gets_a_new_grant_at_once() {
         |lock| lock.with_ttl(TTL + MS),
         |lock| lock.with_label("other"),
         |lock| lock.with_local_handoff(LocalHandoff::never()),
-        |lock| lock.at_most(2),
+        |lock| lock.permits(2),
     ];
     for other in others {
         for waits in [true, false] {

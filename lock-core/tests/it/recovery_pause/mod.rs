@@ -102,9 +102,9 @@ async fn a_single_attempt_is_busy_only_if_the_holders_leave_no_room() {
     let _guards = [
         others.lock("writer").acquire().await.unwrap(),
         others.lock("reader").shared().acquire().await.unwrap(),
-        others.lock("half").at_most(2).acquire().await.unwrap(),
-        others.lock("full").at_most(2).acquire().await.unwrap(),
-        others.lock("full").at_most(2).acquire().await.unwrap(),
+        others.lock("half").permits(2).acquire().await.unwrap(),
+        others.lock("full").permits(2).acquire().await.unwrap(),
+        others.lock("full").permits(2).acquire().await.unwrap(),
     ];
     store.pause_for(LONG);
     let locks = store.locks();
@@ -114,9 +114,9 @@ async fn a_single_attempt_is_busy_only_if_the_holders_leave_no_room() {
         (locks.lock("writer").shared(), true),
         (locks.lock("reader"), true),
         (locks.lock("reader").shared(), false),
-        (locks.lock("half").at_most(2), false),
-        (locks.lock("full").at_most(2), true),
-        (locks.lock("full").at_most(3), true),
+        (locks.lock("half").permits(2), false),
+        (locks.lock("full").permits(2), true),
+        (locks.lock("full").permits(3), true),
     ] {
         let tried = lock.try_acquire().await.unwrap_err();
         let wait = async |limit| lock.clone().with_wait(limit).acquire().await.unwrap_err();

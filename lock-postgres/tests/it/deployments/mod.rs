@@ -114,7 +114,7 @@ async fn a_lost_lock_or_a_semaphore_fails_the_check_statement_and_nothing_is_com
         let reader = reader.acquire().await.unwrap();
         assert_fails(&guard, "the lock is lost").await;
         deposit(&reader).await.unwrap();
-        let semaphore = locks.lock(("semaphore", balance)).at_most(2);
+        let semaphore = locks.lock(("semaphore", balance)).permits(2);
         let permit = semaphore.acquire().await.unwrap();
         assert_fails(&permit, "a semaphore cannot be checked").await;
         assert_eq!(server.sql("SELECT balance FROM account"), balance);

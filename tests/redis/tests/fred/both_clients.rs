@@ -137,7 +137,7 @@ async fn both_clients_hold_a_lock_together() {
         for reader in readers {
             reader.release().await.unwrap();
         }
-        let (two, three) = (one.lock("k").at_most(2), other.lock("k").at_most(3));
+        let (two, three) = (one.lock("k").permits(2), other.lock("k").permits(3));
         let permits = [two.acquire().await, three.acquire().await].map(Result::unwrap);
         assert!(three.try_acquire().await.unwrap_err().is_busy());
         for permit in permits {

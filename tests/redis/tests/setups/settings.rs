@@ -1,6 +1,6 @@
 //! One server with other settings of server, user and locks.
 
-use lock_core::PassingOn;
+use lock_core::LocalHandoff;
 use lock_testkit::Gap;
 
 use crate::support::fixture::Deployment;
@@ -54,7 +54,7 @@ impl Deployment for KeepsData {
     type Servers = RedisServer;
     const GAPS: &'static [Gap] = &[];
     // Each waiter gets the lock from the server.
-    const PASSING_ON: PassingOn = PassingOn::never();
+    const PASSING_ON: LocalHandoff = LocalHandoff::never();
 
     fn options() -> RedisOptions {
         RedisOptions::new().with_args(["--appendonly", "yes", "--appendfsync", "always"])

@@ -14,7 +14,7 @@ impl Task {
         let keys = || plan.other_keys.iter().chain([&plan.key]);
         let attempts = keys().map(|key| (key.as_str(), self.attempt(plan, key)));
         let mut attempts: BTreeMap<_, _> = attempts.collect();
-        let set = self.locks_for(plan).all(keys()).at_most(self.limit(plan));
+        let set = self.locks_for(plan).all(keys()).permits(self.limit(plan));
         let all = match plan.way {
             Way::Try => set.try_acquire().await?,
             Way::Wait(wait) => set.with_wait(wait).acquire().await?,

@@ -16,7 +16,7 @@ const DRIFT: Duration = Duration::from_millis(15);
 impl Task {
     pub(super) async fn hold_single(&mut self, plan: &Plan) -> Result<(), LockError> {
         let lock = self.locks_for(plan).lock(&plan.key);
-        let lock = lock.at_most(self.limit(plan));
+        let lock = lock.permits(self.limit(plan));
         match plan.ending {
             Ending::With => self.hold_within(plan, lock).await,
             _ => self.hold(plan, lock).await,

@@ -94,7 +94,7 @@ async fn the_first_reader_that_finds_the_lock_free_wakes_the_others() {
 async fn two_thousand_tasks_wait_for_a_semaphore_with_four_requests_each() {
     const TASKS: u64 = 2000;
     let server = RedisServer::start();
-    let semaphore = locks(&server).await.lock("k").at_most(10);
+    let semaphore = locks(&server).await.lock("k").permits(10);
     let mut tasks = JoinSet::new();
     for _ in 0..TASKS {
         let semaphore = semaphore.clone();

@@ -109,8 +109,8 @@ async fn a_writer_takes_the_lock_after_all_readers_have_ended() {
 async fn a_ticket_of_a_semaphore_keeps_its_limit() {
     let server = RedisServer::start();
     let (here, there) = (locks(&server).await, locks(&server).await);
-    let moved = here.lock("k").at_most(2).acquire().await.unwrap();
-    let three = here.lock("k").at_most(3);
+    let moved = here.lock("k").permits(2).acquire().await.unwrap();
+    let three = here.lock("k").permits(3);
     let _other = three.acquire().await.unwrap();
     let ticket = moved.into_ticket().await.unwrap();
     let resumed = there.resume(&ticket).await.unwrap();
