@@ -47,8 +47,8 @@ pub(crate) struct Run {
     ///
     /// Use the same N everywhere, because the smallest one applies. With --every, N commands can
     /// succeed in each interval.
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
-    #[arg(visible_alias = "permits")]
+    #[arg(long = "permits", visible_alias = "at-most", value_name = "N")]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) at_most: Option<u32>,
 
     /// Allow one success per minute, hour, day, week or month, or per 15m or 6h
@@ -322,6 +322,8 @@ mod tests {
             parse(&["--permits", "5", "--", "true"]).unwrap().at_most,
             Some(5)
         );
+        let error = parse(&["--at-most", "0", "--", "true"]).unwrap_err();
+        assert!(error.to_string().contains("'--permits <N>'"), "{error}");
         for (text, per) in [
             ("hourly", Per::Hour),
             ("daily", Per::Day),
