@@ -492,7 +492,8 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// Returns the guard together with the error:
+    /// Returns the guard together with the error. In a function that returns a `LockError`, `?`
+    /// drops that guard.
     ///
     /// - [`LockError::Lost`] if the lock is lost.
     /// - [`LockError::Unsupported`] if the backend cannot do it, or after
@@ -509,7 +510,7 @@ impl LockGuard {
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
     /// # let guard = locks.lock("report").acquire().await?;
-    /// let ticket = guard.into_ticket().await.map_err(|(_guard, error)| error)?;
+    /// let ticket = guard.into_ticket().await?;
     /// let sent = ticket.expose();
     ///
     /// // In another process:
@@ -543,6 +544,13 @@ impl LockGuard {
     /// Returns the lease, for futures that must not borrow the guard.
     pub(crate) fn lease(&self) -> Arc<Lease> {
         Arc::clone(&self.lease)
+    }
+}
+
+/// For `?` on [`LockGuard::into_ticket`]. Drops the guard.
+impl From<(LockGuard, Self)> for LockError {
+    fn from((_guard, error): (LockGuard, Self)) -> Self {
+        error
     }
 }
 

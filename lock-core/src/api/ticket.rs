@@ -24,7 +24,7 @@ const HEADER: &str = "fencelock-ticket-1";
 /// # #[fixtures::example(memory)]
 /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
 /// # let guard = locks.lock("report").acquire().await?;
-/// # let ticket = guard.into_ticket().await.unwrap();
+/// # let ticket = guard.into_ticket().await?;
 /// let text = ticket.expose();
 /// let same: Ticket = text.parse()?;
 /// assert_eq!(same.key(), ticket.key());

@@ -346,7 +346,7 @@ pub(crate) fn outcome_of(error: &LockError) -> &'static str {
         LockError::Invalid { .. } => "invalid",
         LockError::Busy { .. } => "busy",
         LockError::TimedOut { .. } => "timed_out",
-        LockError::Backend { .. } => "backend",
+        LockError::Backend { .. } | LockError::Store { .. } => "backend",
         LockError::Unknown { .. } => "unknown",
         LockError::Late { .. } => "late",
         LockError::Lost { .. } => "lost",

@@ -318,3 +318,34 @@ fn assert_invalid<T: std::fmt::Debug>(answer: Result<T, LockError>, what: &str) 
     assert!(!error.is_retryable());
     assert!(error.to_string().len() < 400, "{what}");
 }
+
+#[test]
+fn an_error_without_a_lock_keeps_its_text_kind_and_source() {
+    for (kind, is_retryable) in [
+        (BackendErrorKind::Transient, true),
+        (BackendErrorKind::Unknown, true),
+        (BackendErrorKind::Permanent, false),
+        (BackendErrorKind::Invalid, false),
+    ] {
+        let error = BackendError::new(kind, "cannot connect").with_source(ClientError);
+        let error = LockError::from(error);
+        assert!(matches!(&error, LockError::Store { source, .. } if source.kind() == kind));
+        assert_eq!(error.to_string(), "cannot connect");
+        assert_eq!((error.is_retryable(), error.key()), (is_retryable, None));
+        let client = error.source().and_then(Error::source).unwrap();
+        assert!(client.is::<ClientError>());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_question_mark_on_into_ticket_returns_the_error_and_releases_the_lock() {
+    let backend = Scripted::honest().with_capabilities(lock_core::Capabilities::new());
+    let hand_over = async {
+        let guard = lock(&backend).acquire().await?;
+        Ok::<_, LockError>(guard.into_ticket().await?)
+    };
+    let error = hand_over.await.unwrap_err();
+    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+    tokio::time::sleep(SECOND).await;
+    assert!(is_free(&backend));
+}

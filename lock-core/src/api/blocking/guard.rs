@@ -172,6 +172,13 @@ impl LockGuard {
     }
 }
 
+/// For `?` on [`LockGuard::into_ticket`]. Drops the guard.
+impl From<(LockGuard, Self)> for LockError {
+    fn from((_guard, error): (LockGuard, Self)) -> Self {
+        error
+    }
+}
+
 impl fmt::Debug for LockGuard {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.guard.fmt(f)

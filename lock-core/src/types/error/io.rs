@@ -25,6 +25,7 @@ impl From<LockError> for io::Error {
             LockError::Unsupported { .. } => io::ErrorKind::Unsupported,
             LockError::Backend { .. }
             | LockError::Unknown { .. }
+            | LockError::Store { .. }
             | LockError::Lost { .. }
             | LockError::TooManyStarts { .. }
             | LockError::Stopped { .. }

@@ -92,6 +92,13 @@ pub enum LockError {
         /// The backend's error.
         source: BackendError,
     },
+    /// A call that is not about one lock failed, such as `connect`. The operator `?` creates this
+    /// error from a [`BackendError`]. The calls of a lock never return it.
+    #[non_exhaustive]
+    Store {
+        /// The backend's error. Its [`kind`](BackendError::kind) says what went wrong.
+        source: BackendError,
+    },
     /// The lock was granted with too little validity left, and was released.
     #[non_exhaustive]
     Late {
@@ -255,7 +262,7 @@ impl LockError {
             | Self::Stopped { key }
             | Self::Closed { key }
             | Self::NoRuntime { key } => Some(key),
-            Self::Invalid { .. } | Self::Entropy { .. } => None,
+            Self::Invalid { .. } | Self::Store { .. } | Self::Entropy { .. } => None,
         }
     }
 
@@ -291,6 +298,10 @@ impl LockError {
             | Self::Unknown { .. }
             | Self::Late { .. } => true,
             Self::Backend { transient, .. } => *transient,
+            Self::Store { source } => matches!(
+                source.kind(),
+                BackendErrorKind::Transient | BackendErrorKind::Unknown
+            ),
             _ => false,
         }
     }
@@ -309,6 +320,14 @@ impl LockError {
     pub(crate) fn is_missing_table(&self) -> bool {
         matches!(self, Self::Backend { source, .. }
             if source.known_cause() == Some(BackendErrorCause::MissingTable))
+    }
+}
+
+/// For `?` on a call such as `connect`. For an error about one lock, use
+/// [`LockError::from_backend`].
+impl From<BackendError> for LockError {
+    fn from(source: BackendError) -> Self {
+        Self::Store { source }
     }
 }
 

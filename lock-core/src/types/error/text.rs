@@ -40,6 +40,7 @@ impl fmt::Display for LockError {
                 "lock {key}: unknown outcome, the store may or may not have applied the request: \
                  {source}"
             ),
+            Self::Store { source } => source.fmt(f),
             Self::Late { key, remaining } => write!(
                 f,
                 "lock {key} was granted too late, with {remaining:.1?} of validity left; \
@@ -78,7 +79,9 @@ impl fmt::Display for LockError {
 impl Error for LockError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
-            Self::Backend { source, .. } | Self::Unknown { source, .. } => Some(source.as_cause()),
+            Self::Backend { source, .. }
+            | Self::Unknown { source, .. }
+            | Self::Store { source } => Some(source.as_cause()),
             Self::Entropy { source } => Some(source),
             _ => None,
         }
