@@ -25,7 +25,7 @@
 //! | [`guide`] | [names, options and features](guide::options), [leader election](guide::leader_election), [scheduled jobs](guide::scheduled_jobs), [read-write locks and semaphores](guide::read_write_locks), [fairness](guide::fairness), [timeouts](guide::timeouts), [testing](guide::testing), [stores](guide::stores), [troubleshooting](guide::troubleshooting) and more |
 //! | [`connect()`], [`Connector`] | the store of a URL |
 //! | [`Locks`], [`DistributedLock`], [`LockGuard`] | the API: where locks come from, how they are taken, what a holder can do |
-//! | [`LockProvider`], [`Lock`], [`LockSpec`] | for a service that depends on traits, and is tested with mocks |
+//! | [`LockProvider`], [`Lock`], [`LockSpec`] | for a service that depends on traits, and is tested with mocks. Generic code imports [`LockProviderExt`] and [`LockExt`] |
 //! | [`LockSet`], [`Election`], [`Quorum`] | several locks, elections, several stores as one |
 #![cfg_attr(
     feature = "calendar",
@@ -36,7 +36,7 @@
 //! | [`GuardPolicy`], [`LocalHandoff`] | what dropping a guard does, and how often a released lock passes to a waiter of the same process |
 //! | [`CheckStatement`] | checking a lock in a transaction of any SQL client |
 //! | [`LossHandle`], [`Ticket`], [`Fence`] | waiting for a loss in another task, moving a lock to another process, and rejecting writes of an earlier holder |
-//! | [`backend`] | types for authors of stores and of tools for operators |
+//! | [`LockBackend`], [`backend`] | the trait that a store implements, and the other types for authors of stores and of tools for operators |
 //!
 //! # Features
 //!
@@ -76,9 +76,10 @@ pub use lock_core::*;
 pub use lock_core::{
     AnyLock, AnyLockGuard, BackendError, Candidate, CandidateObserver, CheckStatement,
     CurrentLeader, DistributedLock, Election, Fence, FencingToken, GuardPolicy, Holder, KeepFor,
-    Leader, LeaderWatch, LocalHandoff, Lock, LockError, LockGuard, LockName, LockOptions,
-    LockProvider, LockSet, LockSetGuard, LockSpec, Locks, LossHandle, LossReason, Quorum,
-    RenewalPolicy, RetryPolicy, Term, Ticket, process_label, with_lock,
+    Leader, LeaderWatch, LocalHandoff, Lock, LockBackend, LockError, LockExt, LockGuard, LockKey,
+    LockName, LockOptions, LockProvider, LockProviderExt, LockSet, LockSetGuard, LockSpec, Locks,
+    LossHandle, LossReason, Quorum, RenewalPolicy, RetryPolicy, Term, Ticket, process_label,
+    with_lock,
 };
 
 pub mod backend;

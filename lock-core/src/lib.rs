@@ -16,7 +16,7 @@
 //! - [`LockError`] says what went wrong, and whether a retry may help.
 //! - [`Quorum`] is a backend that combines several independent backends.
 //!
-//! To support a new store, implement [`backend::LockBackend`], and test it with `lock-testkit`.
+//! To support a new store, implement [`LockBackend`], and test it with `lock-testkit`.
 //!
 //! # How it works
 //!
@@ -122,12 +122,15 @@ pub use api::election::term::Term;
 pub use api::global::with_lock;
 pub use api::guard::LockGuard;
 pub use api::keep_for::KeepFor;
-pub use api::lock::{DistributedLock, Lock};
+pub use api::lock::{DistributedLock, Lock, LockExt};
 pub use api::lock_set::{LockSet, LockSetGuard};
+pub use api::lock_spec::LockSpec;
 pub use api::locks::Locks;
 pub use api::loss_handle::LossHandle;
-pub use api::provider::{LockProvider, LockSpec};
+pub use api::provider::{LockProvider, LockProviderExt};
 pub use api::ticket::Ticket;
+#[doc(inline)]
+pub use backend::{LockBackend, LockKey};
 #[cfg(feature = "calendar")]
 #[doc(hidden)]
 pub use jobs::AfterBackoff as __AfterBackoff;
@@ -147,8 +150,8 @@ pub use types::label::process_label;
 #[doc(hidden)]
 pub use backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Capabilities, Deadline, Grant,
-    KeyHasher, LockBackend, LockKey, MAX_KEY_BYTES, MAX_LABEL_BYTES, Moment, Owner, Ownership,
-    Place, Renew, RenewRequest, Wakeup, Wakeups,
+    KeyHasher, MAX_KEY_BYTES, MAX_LABEL_BYTES, Moment, Owner, Ownership, Place, Renew,
+    RenewRequest, Wakeup, Wakeups,
 };
 #[doc(hidden)]
 pub use fencing::{Fence, FencingRange, FencingToken, MAX_TOKENS, StaleToken};

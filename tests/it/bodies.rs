@@ -7,7 +7,7 @@ use std::panic::AssertUnwindSafe;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 
-use fencelock::{Lock, LockError, Locks, MemoryBackend, Per, locked};
+use fencelock::{Lock, LockError, LockProvider, Locks, MemoryBackend, Per, locked};
 use futures_util::FutureExt as _;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::yield_now;
@@ -62,6 +62,7 @@ async fn each_call_stores_its_body_once() {
     let election = locks.election("leader");
     let term = election.run(async |term| term).await.unwrap();
     let lock: &dyn Lock = &locks.lock("k");
+    let provider: &dyn LockProvider = &locks;
     let work = work::<LARGE>;
     let sizes = [
         size(|| nested::<LARGE>(&locks)),
@@ -70,6 +71,7 @@ async fn each_call_stores_its_body_once() {
         size(|| locks.try_with("k", async |_| work().await)),
         size(|| lock.run(async |_| work().await)),
         size(|| lock.try_with(async |_| work().await)),
+        size(|| provider.with("k", async |_| work().await)),
         size(|| set.run(async |_| work().await)),
         size(|| set.with(async |_| work().await)),
         size(|| job.try_run(async |_| work().await)),

@@ -89,6 +89,17 @@ impl Service {
         Ok(job.run(name).await?)
     }
 
+    async fn generic_calls(&self, provider: &impl LockProvider, lock: impl Lock) {
+        use fencelock::{LockExt, LockProviderExt};
+
+        let erased: Arc<dyn LockProvider> = Arc::new(self.locks.clone());
+        in_each_way!(
+            self,
+            [provider.run]("k")[provider.try_with]("k")[provider.lock("k").with]()[lock.try_run]()
+                [erased.with]("k")
+        );
+    }
+
     async fn all_calls(&self) {
         let locks = &self.locks;
         let (lock, set) = (locks.lock("k"), locks.all(["a", "b"]));
@@ -107,6 +118,9 @@ impl Service {
             [provider.lock(("k", 7)).run]()[provider.lock("k").with]()[borrowed.try_run]()
                 [borrowed.try_with]()
         );
+        in_each_way!(self, [provider.try_run]("k")[provider.with]("k"));
+        self.generic_calls(locks, lock.clone()).await;
+        self.generic_calls(&provider, provider.lock("k")).await;
         let guard = lock.acquire().await.unwrap();
         call!(self.state.clone(), BoxError, [guard.spawn]() move, await);
         self.attribute(&*self.state.1, "name").await.unwrap();
@@ -130,6 +144,17 @@ fn each_call_compiles_in_a_task_and_in_a_handler(service: Service) {
     let _: axum::routing::MethodRouter<Service> =
         get(async |State(service): State<Service>| service.all_calls().await);
     tokio::spawn(async move { service.all_calls().await });
+}
+
+/// Here the compiler must prove `Send` without knowing the provider.
+#[expect(dead_code, reason = "it only has to compile")]
+fn generic_code_can_spawn<P: LockProvider + 'static>(service: Service, provider: Arc<P>) {
+    let _: axum::routing::MethodRouter<Arc<P>> = get(async |State(provider): State<Arc<P>>| {
+        use fencelock::LockProviderExt;
+        let _ = provider.run("k", async |guard| guard.lost().await).await;
+    });
+    let lock = service.locks.lock("k");
+    tokio::spawn(async move { service.generic_calls(&*provider, lock).await });
 }
 
 #[tokio::test(start_paused = true)]

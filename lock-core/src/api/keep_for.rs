@@ -1,9 +1,8 @@
 //! Locks that stay busy for a period after their work has succeeded.
 
-use std::ops::AsyncFnOnce;
-use std::pin::pin;
 use std::time::Duration;
 
+use crate::api::calls::{example, never_fails, run_body};
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::api::lock_set::{LockSet, LockSetGuard};
@@ -97,269 +96,122 @@ impl LockSet {
     }
 }
 
-impl KeepFor {
-    option_setters!();
+/// Generates the methods of `KeepFor<$Lock>`. In the examples, `$set_up` creates that `lock`.
+macro_rules! keep_for_methods {
+    ($Lock:ty, $Guard:ty, $set_up:literal) => {
+        impl KeepFor<$Lock> {
+            option_setters!();
 
-    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
-        self.lock = self.lock.map_options(change);
-        self
-    }
+            fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
+                self.lock = self.lock.map_options(change);
+                self
+            }
 
-    /// Like [`DistributedLock::with`], but keeps the lock if `body` returns `Ok`.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`DistributedLock::with`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped before the body has finished, or the body panics, the lock is
-    /// released in the background. After that, it is kept.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.lock("prices").keep_for(Duration::from_secs(60));
-    /// limited.with(async |_guard| refresh().await).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.acquire().await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), Some(self.period)).await?;
-        result
-    }
+            /// Like [`DistributedLock::with`], but keeps the lock if `body` returns `Ok`.
+            ///
+            /// # Errors
+            ///
+            /// Those of [`DistributedLock::with`], and [those of the period](KeepFor#errors).
+            ///
+            /// # Cancel safety
+            ///
+            /// If the future is dropped before the body has finished, or the body panics, the lock
+            /// is released in the background. After that, it is kept.
+            ///
+            #[doc = example!(
+                        $set_up,
+                        "let limited = lock.keep_for(std::time::Duration::from_secs(60));\n",
+                        "# async fn refresh() -> Result<(), LockError> { Ok(()) }\n",
+                        "limited.with(async |_guard| refresh().await).await?;"
+                    )]
+            pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
+            where
+                E: From<LockError>,
+                F: AsyncFnOnce(&$Guard) -> Result<T, E>,
+            {
+                self.lock.check_keepable()?;
+                let guard = self.lock.acquire().await?;
+                run_body!(guard, body, Result::is_err, Some(self.period))
+            }
 
-    /// Like [`DistributedLock::try_with`], but keeps the lock if `body` returns `Ok`.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`DistributedLock::try_with`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.lock("prices").keep_for(Duration::from_secs(60));
-    /// limited.try_with(async |_guard| refresh().await).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.try_acquire().await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), Some(self.period)).await?;
-        result
-    }
+            /// Like [`DistributedLock::try_with`], but keeps the lock if `body` returns `Ok`.
+            ///
+            /// # Errors
+            ///
+            /// Those of [`DistributedLock::try_with`], and [those of the period](KeepFor#errors).
+            ///
+            /// # Cancel safety
+            ///
+            /// As for [`with`](Self::with).
+            ///
+            #[doc = example!(
+                        $set_up,
+                        "let limited = lock.keep_for(std::time::Duration::from_secs(60));\n",
+                        "# async fn refresh() -> Result<(), LockError> { Ok(()) }\n",
+                        "limited.try_with(async |_guard| refresh().await).await?;"
+                    )]
+            pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
+            where
+                E: From<LockError>,
+                F: AsyncFnOnce(&$Guard) -> Result<T, E>,
+            {
+                self.lock.check_keepable()?;
+                let guard = self.lock.try_acquire().await?;
+                run_body!(guard, body, Result::is_err, Some(self.period))
+            }
 
-    /// Like [`DistributedLock::run`], for a body that cannot fail, and keeps the lock.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`DistributedLock::run`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.lock("prices").keep_for(Duration::from_secs(60));
-    /// limited.run(async |_guard| println!("refreshing")).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn run<F>(&self, body: F) -> Result<(), LockError>
-    where
-        F: AsyncFnOnce(&LockGuard),
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.acquire().await?;
-        guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, Some(self.period)).await
-    }
+            /// Like [`DistributedLock::run`], for a body that cannot fail, and keeps the lock.
+            ///
+            /// # Errors
+            ///
+            /// Those of [`DistributedLock::run`], and [those of the period](KeepFor#errors).
+            ///
+            /// # Cancel safety
+            ///
+            /// As for [`with`](Self::with).
+            ///
+            #[doc = example!(
+                        $set_up,
+                        "let limited = lock.keep_for(std::time::Duration::from_secs(60));\n",
+                        "limited.run(async |_guard| println!(\"refreshing\")).await?;"
+                    )]
+            pub async fn run<F>(&self, body: F) -> Result<(), LockError>
+            where
+                F: AsyncFnOnce(&$Guard),
+            {
+                self.lock.check_keepable()?;
+                let guard = self.lock.acquire().await?;
+                run_body!(guard, body, never_fails, Some(self.period));
+                Ok(())
+            }
 
-    /// Like [`DistributedLock::try_run`], for a body that cannot fail, and keeps the lock.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`DistributedLock::try_run`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.lock("prices").keep_for(Duration::from_secs(60));
-    /// limited.try_run(async |_guard| println!("refreshing")).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_run<F>(&self, body: F) -> Result<(), LockError>
-    where
-        F: AsyncFnOnce(&LockGuard),
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.try_acquire().await?;
-        guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, Some(self.period)).await
-    }
+            /// Like [`DistributedLock::try_run`], for a body that cannot fail, and keeps the lock.
+            ///
+            /// # Errors
+            ///
+            /// Those of [`DistributedLock::try_run`], and [those of the period](KeepFor#errors).
+            ///
+            /// # Cancel safety
+            ///
+            /// As for [`with`](Self::with).
+            ///
+            #[doc = example!(
+                        $set_up,
+                        "let limited = lock.keep_for(std::time::Duration::from_secs(60));\n",
+                        "limited.try_run(async |_guard| println!(\"refreshing\")).await?;"
+                    )]
+            pub async fn try_run<F>(&self, body: F) -> Result<(), LockError>
+            where
+                F: AsyncFnOnce(&$Guard),
+            {
+                self.lock.check_keepable()?;
+                let guard = self.lock.try_acquire().await?;
+                run_body!(guard, body, never_fails, Some(self.period));
+                Ok(())
+            }
+        }
+    };
 }
 
-impl KeepFor<LockSet> {
-    option_setters!();
-
-    fn map_options(mut self, change: impl FnOnce(LockOptions) -> LockOptions) -> Self {
-        self.lock = self.lock.map_options(change);
-        self
-    }
-
-    /// Like [`LockSet::with`], but keeps the locks if `body` returns `Ok`.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`LockSet::with`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.all(["prices", "stock"]).keep_for(Duration::from_secs(60));
-    /// limited.with(async |_guard| refresh().await).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.acquire().await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), Some(self.period)).await?;
-        result
-    }
-
-    /// Like [`LockSet::try_with`], but keeps the locks if `body` returns `Ok`.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`LockSet::try_with`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.all(["prices", "stock"]).keep_for(Duration::from_secs(60));
-    /// limited.try_with(async |_guard| refresh().await).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.try_acquire().await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), Some(self.period)).await?;
-        result
-    }
-
-    /// Like [`LockSet::run`], for a body that cannot fail, and keeps the locks.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`LockSet::run`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.all(["prices", "stock"]).keep_for(Duration::from_secs(60));
-    /// limited.run(async |_guard| println!("refreshing")).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn run<F>(&self, body: F) -> Result<(), LockError>
-    where
-        F: AsyncFnOnce(&LockSetGuard),
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.acquire().await?;
-        guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, Some(self.period)).await
-    }
-
-    /// Like [`LockSet::try_run`], for a body that cannot fail, and keeps the locks.
-    ///
-    /// # Errors
-    ///
-    /// Those of [`LockSet::try_run`], and [those of the period](KeepFor#errors).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`KeepFor::with`].
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn refresh() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let limited = locks.all(["prices", "stock"]).keep_for(Duration::from_secs(60));
-    /// limited.try_run(async |_guard| println!("refreshing")).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_run<F>(&self, body: F) -> Result<(), LockError>
-    where
-        F: AsyncFnOnce(&LockSetGuard),
-    {
-        self.lock.check_keepable()?;
-        let guard = self.lock.try_acquire().await?;
-        guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, Some(self.period)).await
-    }
-}
+keep_for_methods!(DistributedLock, LockGuard, "let lock = locks.lock(name);");
+keep_for_methods!(LockSet, LockSetGuard, "let lock = locks.all([name]);");

@@ -1,12 +1,12 @@
 //! [`Locks`]: creates locks on a backend, with a common prefix and default options.
 
-use std::ops::AsyncFnOnce;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::api::any::AnyLock;
+use crate::api::calls::closure_calls;
 use crate::api::election::Election;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -62,125 +62,9 @@ impl Locks {
         Self::from_arc(Arc::new(backend))
     }
 
-    /// Waits for the lock called `name`, runs `body` with its guard, and releases it: see
-    /// [`DistributedLock::run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let sum = locks.run("sum", async |_guard| 1 + 1).await?;
-    /// assert_eq!(sum, 2);
-    /// # Ok(()) }
-    /// ```
-    pub async fn run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let lock = self.lock(name);
-        lock.run(body).await
-    }
-
-    /// Like [`run`](Self::run), but makes one attempt to take the lock: see
-    /// [`DistributedLock::try_run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::try_run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// match locks.try_run("cleanup", async |_guard| println!("cleaning up")).await {
-    ///     Err(error) if error.is_busy() => println!("another process cleans up"),
-    ///     result => result?,
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_run<T, F>(&self, name: impl LockName, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let lock = self.lock(name);
-        lock.try_run(body).await
-    }
-
-    /// Acquires the lock called `name`, runs `body` with its guard, and releases it: see
-    /// [`DistributedLock::with`]. For an error type without `From<LockError>`, such as
-    /// `sqlx::Error`, use [`run`](Self::run).
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # extern crate lock_core as fencelock;
-    /// use fencelock::{LockError, Locks};
-    ///
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let sum = locks.with("sum", async |guard| {
-    ///     println!("fencing token {:?}", guard.fencing_token());
-    ///     Ok::<_, LockError>(1 + 1)
-    /// }).await?;
-    /// assert_eq!(sum, 2);
-    /// # Ok(()) }
-    /// ```
-    pub async fn with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        let lock = self.lock(name);
-        lock.with(body).await
-    }
-
-    /// Like [`with`](Self::with), but makes one attempt to take the lock: see
-    /// [`DistributedLock::try_with`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::try_with`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn import() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// match locks.try_with("import", async |_guard| import().await).await {
-    ///     Err(error) if error.is_busy() => println!("another import is running"),
-    ///     result => result?,
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_with<T, E, F>(&self, name: impl LockName, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        let lock = self.lock(name);
-        lock.try_with(body).await
+    closure_calls! {
+        pub fn(&self, name) -> LockGuard { self.lock(name) }
+        example(locks, "")
     }
 
     /// Creates the lock called `name`: text, or a tuple of parts such as `("order", 7)`

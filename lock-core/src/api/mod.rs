@@ -10,6 +10,7 @@ pub(crate) mod any;
 #[cfg(feature = "blocking")]
 pub mod blocking;
 mod body;
+mod calls;
 pub(crate) mod check_statement;
 pub(crate) mod concurrent;
 pub(crate) mod election;
@@ -18,6 +19,7 @@ pub(crate) mod guard;
 pub(crate) mod keep_for;
 pub(crate) mod lock;
 pub(crate) mod lock_set;
+pub(crate) mod lock_spec;
 pub(crate) mod loss_handle;
 #[cfg(feature = "mock")]
 pub mod mock;

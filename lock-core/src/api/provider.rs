@@ -2,11 +2,13 @@
 
 use std::fmt::Debug;
 use std::sync::Arc;
-use std::time::Duration;
 
+use crate::api::calls::closure_calls;
+use crate::api::guard::LockGuard;
 use crate::api::lock::Lock;
+use crate::api::lock_spec::LockSpec;
 use crate::api::locks::Locks;
-use crate::types::name::{LockName, NameWriter};
+use crate::types::name::LockName;
 
 /// Creates locks by name. A service that holds an `Arc<dyn LockProvider>` can be tested with a
 /// mock.
@@ -22,58 +24,36 @@ use crate::types::name::{LockName, NameWriter};
 /// # #[fixtures::example(memory)]
 /// # async fn main(locks: Locks) -> Result<(), LockError> {
 /// let provider: Arc<dyn LockProvider> = Arc::new(locks.clone());
-/// provider.lock(("order", 7)).run(async |_guard| println!("charging the card")).await?;
+/// provider.run(("order", 7), async |_guard| println!("charging the card")).await?;
 /// # Ok(()) }
 /// ```
 ///
-/// Only a `dyn LockProvider` has the method [`lock`](#method.lock). On a generic type or a mock,
-/// write `(&provider as &dyn LockProvider).lock(..)`.
+/// A `dyn LockProvider` has [`lock`](#method.lock), [`run`](#method.run) and the other closure
+/// calls. For a generic type or a mock, import [`LockProviderExt`]. They all call `create_lock`.
 ///
-/// A wrapper passes the [`LockSpec`] on, and can wrap the [`Lock`] that it gets. This one gives the
-/// locks of reports a longer ttl:
+/// A wrapper passes the [`LockSpec`] on, and can wrap the [`Lock`] that it gets. This one cancels a
+/// report after ten minutes:
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
 /// use std::{sync::Arc, time::Duration};
-/// use fencelock::{Lock, LockProvider, LockSpec};
+/// use fencelock::{Lock, LockProvider, LockSpec, RenewalPolicy};
 ///
 /// #[derive(Debug)]
-/// struct LongReports(Arc<dyn LockProvider>);
+/// struct LimitedReports(Arc<dyn LockProvider>);
 ///
-/// impl LockProvider for LongReports {
+/// impl LockProvider for LimitedReports {
 ///     fn create_lock(&self, mut spec: LockSpec) -> Arc<dyn Lock> {
-///         if spec.name().starts_with("report:") && spec.ttl().is_none() {
-///             spec = spec.with_ttl(Duration::from_secs(300));
+///         if spec.name().starts_with("report:") {
+///             let limit = Duration::from_secs(600);
+///             spec = spec.with_renewal(RenewalPolicy::default().hold_at_most(limit));
 ///         }
 ///         self.0.create_lock(spec)
 ///     }
 /// }
 /// ```
 ///
-/// A `LockSpec` has no other options than the ttl and the wait. For `shared` or `permits`, write a
-/// provider that builds the lock itself. It must also apply the options of the `LockSpec`:
-///
-/// ```
-/// # extern crate lock_core as fencelock;
-/// use std::sync::Arc;
-/// use fencelock::{Lock, LockProvider, LockSpec, Locks};
-///
-/// #[derive(Debug)]
-/// struct ThreeAtATime(Locks);
-///
-/// impl LockProvider for ThreeAtATime {
-///     fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
-///         let mut lock = self.0.lock(spec.name()).permits(3);
-///         if let Some(ttl) = spec.ttl() {
-///             lock = lock.with_ttl(ttl);
-///         }
-///         if let Some(wait) = spec.wait() {
-///             lock = lock.with_wait(wait);
-///         }
-///         Arc::new(lock)
-///     }
-/// }
-/// ```
+/// A provider that builds the lock itself applies the options with [`LockSpec::apply_to`].
 #[cfg_attr(feature = "mock", mockall::automock)]
 pub trait LockProvider: Debug + Send + Sync {
     /// Creates the lock that `spec` describes. Sends nothing. An invalid name or option is reported
@@ -85,116 +65,63 @@ pub trait LockProvider: Debug + Send + Sync {
 impl dyn LockProvider + '_ {
     /// Creates the lock called `name` with the provider's options, like [`Locks::lock`]. This is
     /// short for `create_lock(LockSpec::new(name))`. The lock cannot be configured afterwards, so
-    /// use a [`LockSpec`] to give it its own ttl or wait.
+    /// use a [`LockSpec`] to give it options.
     #[must_use]
     pub fn lock(&self, name: impl LockName) -> Arc<dyn Lock> {
-        self.create_lock(LockSpec::new(name))
+        LockProviderExt::lock(self, name)
+    }
+
+    closure_calls! {
+        pub fn(&self, name) -> LockGuard { self.lock(name) }
+        example(provider, "let provider: &dyn LockProvider = &locks;")
     }
 }
 
-impl LockProvider for Locks {
-    fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
-        let mut lock = self.lock(spec.name);
-        if let Some(ttl) = spec.ttl {
-            lock = lock.with_ttl(ttl);
-        }
-        if let Some(wait) = spec.wait {
-            lock = lock.with_wait(wait);
-        }
-        Arc::new(lock)
-    }
-}
-
-/// Describes a lock for a [`LockProvider`]: its name, and optionally its own ttl and wait. All
-/// other options are those of the provider.
+/// Adds `lock` and the closure calls to every [`LockProvider`]. Import it for a generic type, a
+/// mock or a provider of your own. A `dyn LockProvider` and a [`Locks`] need no import.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
-/// use std::time::Duration;
-/// use fencelock::{LockError, LockProvider, LockSpec};
+/// use fencelock::{LockError, LockProvider, LockProviderExt};
 ///
+/// async fn charge(provider: &impl LockProvider, order: u64) -> Result<(), LockError> {
+///     provider.run(("order", order), async |_guard| println!("charging the card")).await
+/// }
 /// # #[fixtures::example(memory)]
-/// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
-/// # let provider: &dyn LockProvider = &locks;
-/// let spec = LockSpec::new(("order", 7)).with_wait(Duration::from_secs(5));
-/// provider.create_lock(spec).run(async |_guard| println!("charging the card")).await?;
-/// # Ok(()) }
+/// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> { charge(&locks, 7).await }
 /// ```
-// It must not implement `LockName`: `provider.lock(spec)` would compile, and ignore the options.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct LockSpec {
-    name: WrittenName,
-    ttl: Option<Duration>,
-    wait: Option<Duration>,
-}
-
-impl LockSpec {
-    /// Describes the lock called `name`: text, or a tuple of parts such as `("order", 7)`
-    /// ([`LockName`]).
+///
+/// Use `LockProvider` as the bound. With this trait as the bound, the compiler cannot prove that
+/// the futures are `Send`.
+#[expect(async_fn_in_trait, reason = "callers see the one implementation")]
+pub trait LockProviderExt: LockProvider {
+    /// Creates the lock called `name` with the provider's options, like [`Locks::lock`]. To give it
+    /// options, pass a [`LockSpec`] to [`create_lock`](LockProvider::create_lock).
     #[must_use]
-    pub fn new(name: impl LockName) -> Self {
-        Self {
-            name: WrittenName::new(&name),
-            ttl: None,
-            wait: None,
-        }
+    fn lock(&self, name: impl LockName) -> Arc<dyn Lock> {
+        self.create_lock(LockSpec::new(name))
     }
 
-    /// How long a grant lasts without renewal: see [`Locks::with_ttl`].
-    #[must_use]
-    pub fn with_ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
-        self
-    }
-
-    /// The maximum time that `acquire` waits: see [`Locks::with_wait`].
-    #[must_use]
-    pub fn with_wait(mut self, wait: Duration) -> Self {
-        self.wait = Some(wait);
-        self
-    }
-
-    /// The name as text, without a prefix. The parts of a tuple are already escaped and joined, so
-    /// `("slot", "10:00")` gives `slot:10%3A00`, and this text names the same lock as the tuple.
-    ///
-    /// If the `Display` of a part has failed, the name is empty, and therefore invalid.
-    #[must_use]
-    pub fn name(&self) -> &str {
-        self.name.0.as_deref().unwrap_or_default()
-    }
-
-    /// The lock's own ttl; `None` if that of the provider applies.
-    #[must_use]
-    pub fn ttl(&self) -> Option<Duration> {
-        self.ttl
-    }
-
-    /// The lock's own wait; `None` if that of the provider applies.
-    #[must_use]
-    pub fn wait(&self) -> Option<Duration> {
-        self.wait
+    closure_calls! {
+        fn(&self, name) -> LockGuard { self.lock(name) }
+        example(
+            provider,
+            "let provider: std::sync::Arc<dyn LockProvider> = std::sync::Arc::new(locks);"
+        )
     }
 }
 
-/// The text that a [`LockName`] has written; `None` if the `Display` of a part failed.
-#[derive(Debug, Clone, PartialEq, Eq)]
-struct WrittenName(Option<String>);
+impl<P: LockProvider + ?Sized> LockProviderExt for P {}
 
-impl WrittenName {
-    fn new(name: &impl LockName) -> Self {
-        let mut text = String::new();
-        let mut writer = NameWriter::new(&mut text);
-        name.write_to(&mut writer);
-        let is_whole = !writer.failed();
-        Self(is_whole.then_some(text))
+impl LockProvider for Locks {
+    fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
+        Arc::new(spec.apply_to(self.lock(&spec.name)))
     }
 }
 
-impl LockName for WrittenName {
-    fn write_to(&self, name: &mut NameWriter<'_>) {
-        match &self.0 {
-            Some(text) => name.text(text),
-            None => name.fail(),
-        }
+// Not for every `Arc<P>`: `LockProviderExt::lock` would then hide `Locks::lock` on an `Arc<Locks>`.
+impl LockProvider for Arc<dyn LockProvider + '_> {
+    fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
+        (**self).create_lock(spec)
     }
 }

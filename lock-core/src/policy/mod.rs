@@ -3,6 +3,7 @@
 mod guard;
 mod handoff;
 mod options;
+mod overrides;
 mod renewal;
 mod resolved;
 mod retry;
@@ -13,6 +14,7 @@ pub use guard::GuardPolicy;
 pub use handoff::LocalHandoff;
 pub(crate) use options::{DEFAULT_RECHECK, DEFAULT_TTL};
 pub use options::{LockOptions, MAX_TTL, MIN_TTL};
+pub(crate) use overrides::OptionOverrides;
 pub use renewal::RenewalPolicy;
 pub(crate) use resolved::{
     MAX_EXTENDED_TIMEOUT, MAX_OP_TIMEOUT, ResolvedOptions, Timeouts, check_ttl, validity,

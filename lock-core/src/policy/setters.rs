@@ -1,8 +1,7 @@
-//! The setters of [`LockOptions`](crate::LockOptions) for `Locks` and `DistributedLock`, both async
-//! and blocking.
+//! The setters of [`LockOptions`](crate::LockOptions) for the types that create or describe locks.
 
-/// Generates the setters. The type needs a method `map_options` that applies a function to the
-/// options.
+/// Generates the setters. The type needs a method `map_options` that applies a function to its
+/// `LockOptions` or `OptionOverrides`.
 macro_rules! option_setters {
     () => {
         /// How long a grant lasts without renewal: 10 ms to 24 h. Default: 30 s.
@@ -77,7 +76,7 @@ macro_rules! option_setters {
         /// Replaces all options.
         #[must_use]
         pub fn with_options(self, options: LockOptions) -> Self {
-            self.map_options(|_| options)
+            self.map_options(|_| options.into())
         }
     };
 }

@@ -1,10 +1,11 @@
 //! The mocks of the traits, and guards without a store.
 
 use std::future::pending;
+use std::sync::Arc;
 
 use crate::common::SECOND;
 use crate::common::loss_of;
-use lock_core::{Lock, LockError, LossReason, MockLock, Moment, mock};
+use lock_core::{Lock, LockError, LossReason, MockLock, MockLockProvider, Moment, mock};
 use tokio::time::sleep;
 
 /// The loop uses up the task's budget in tokio, which must not keep a guard from being created.
@@ -28,6 +29,25 @@ async fn a_closure_on_a_mock_needs_only_one_expectation() {
         .run(async |_| sleep(100 * SECOND).await)
         .await
         .unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_mock_needs_no_cast() {
+    use lock_core::{LockExt, LockProviderExt};
+
+    let free_lock = || {
+        let mut lock = MockLock::new();
+        lock.expect_acquire().returning(|| mock::guard_now("k"));
+        lock
+    };
+    assert_eq!(free_lock().run(async |_| 7).await.unwrap(), 7);
+
+    let mut provider = MockLockProvider::new();
+    let expectation = provider.expect_create_lock().times(2);
+    let expectation = expectation.withf(|spec| spec.name() == "k");
+    expectation.returning(move |_| Arc::new(free_lock()));
+    assert_eq!(provider.run("k", async |_| 7).await.unwrap(), 7);
+    assert!(provider.lock("k").acquire().await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,10 +1,14 @@
-//! `Locks` behind a `dyn LockProvider`.
+//! `Locks` behind the trait `LockProvider`, and the options of a `LockSpec`.
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::common::SECOND;
-use lock_core::{LockError, LockName, LockProvider, LockSpec, Locks, Moment};
+use lock_core::{
+    GuardPolicy, LocalHandoff, Lock, LockError, LockName, LockOptions, LockProvider, LockSpec,
+    Locks, Moment, RenewalPolicy, RetryPolicy,
+};
 use lock_testkit::Scripted;
 
 fn both(backend: &Scripted) -> (Locks, Arc<dyn LockProvider>) {
@@ -77,7 +81,117 @@ async fn an_own_ttl_or_wait_leaves_the_other_options_alone() {
     }
 }
 
-/// A glob import brings both traits into scope. They must not hide the methods of the types.
+/// Calls the four closure calls on `$receiver`, and checks which of them wait for the lock `k`.
+macro_rules! check_closure_calls {
+    ($backend:ident, $receiver:ident $(, $name:literal)?) => {
+        $backend.steal("shop:k", SECOND);
+        assert!($receiver.try_run($($name,)? async |_| ()).await.unwrap_err().is_busy());
+        assert_eq!($receiver.run($($name,)? async |_| 7).await.unwrap(), 7);
+        $backend.steal("shop:k", SECOND);
+        let tried = $receiver.try_with($($name,)? async |guard| guard.check()).await;
+        assert!(tried.unwrap_err().is_busy());
+        $receiver.with($($name,)? async |guard| guard.check()).await.unwrap();
+        assert!($backend.entries().is_empty());
+    };
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dyn_provider_has_the_closure_calls_without_an_import() {
+    let backend = Scripted::honest();
+    let (_, provider) = both(&backend);
+    check_closure_calls!(backend, provider, "k");
+}
+
+#[tokio::test(start_paused = true)]
+async fn generic_code_has_the_closure_calls() {
+    use lock_core::{LockExt, LockProviderExt};
+
+    async fn check(backend: &Scripted, provider: impl LockProvider, lock: impl Lock) {
+        assert_eq!(provider.lock("k").key(), lock.key());
+        check_closure_calls!(backend, provider, "k");
+        check_closure_calls!(backend, lock);
+        let provider = Arc::new(provider);
+        let lock = Arc::new(lock);
+        assert_eq!(provider.lock("k").key(), lock.key());
+        check_closure_calls!(backend, provider, "k");
+        check_closure_calls!(backend, lock);
+    }
+    let backend = Scripted::honest();
+    let (locks, provider) = both(&backend);
+    check(&backend, locks.clone(), locks.lock("k")).await;
+    check(&backend, Arc::clone(&provider), provider.lock("k")).await;
+}
+
+#[test]
+fn each_setter_of_a_spec_has_the_same_effect_as_on_a_lock() {
+    let (locks, _) = both(&Scripted::honest());
+    let lock = || locks.lock("k").permits(2);
+    macro_rules! check {
+        ($($setters:tt)*) => {
+            let applied = LockSpec::new("k")$($setters)*.apply_to(lock());
+            assert_eq!(format!("{applied:?}"), format!("{:?}", lock()$($setters)*));
+        };
+    }
+    let counted = RetryPolicy::every(SECOND).max_retries(3);
+    let limited = RetryPolicy::default().give_up_after(9 * SECOND);
+    let options = || LockOptions::default().with_recheck(5 * SECOND);
+    check!();
+    check!(.shared());
+    check!(.shared().permits(1));
+    check!(.with_ttl(SECOND).with_label("other").with_key_in_logs(true));
+    check!(.with_renewal(RenewalPolicy::default().hold_at_most(SECOND)));
+    check!(.with_guard(GuardPolicy::LeaveToExpire).with_local_handoff(LocalHandoff::never()));
+    check!(.with_op_timeout(SECOND).with_min_validity(3 * SECOND));
+    check!(.with_retry(counted));
+    check!(.with_wait(SECOND).with_retry(counted));
+    check!(.with_wait(SECOND).with_retry(limited));
+    check!(.with_retry(limited).with_wait(SECOND));
+    check!(.with_retry(limited).with_retry(counted));
+    check!(.with_ttl(SECOND).with_options(options()));
+    check!(.with_options(options()).with_ttl(SECOND));
+}
+
+#[test]
+fn a_spec_reports_its_ttl_and_wait_however_they_were_set() {
+    let spec = || LockSpec::new("k");
+    let retry = RetryPolicy::default();
+    assert_eq!(spec().with_retry(retry).wait(), None);
+    let forever = spec().with_retry(retry.wait_forever());
+    assert_eq!(forever.wait(), Some(Duration::MAX));
+    let options = LockOptions::default().with_ttl(SECOND).with_wait(SECOND);
+    let replaced = spec().with_options(options);
+    assert_eq!([replaced.ttl(), replaced.wait()], [Some(SECOND); 2]);
+    // The expectations of mocks compare specs.
+    assert_eq!(
+        spec().with_ttl(SECOND).with_wait(SECOND),
+        spec().with_wait(SECOND).with_ttl(SECOND)
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_provider_that_renames_locks_keeps_their_options() {
+    #[derive(Debug)]
+    struct Tenant(Arc<dyn LockProvider>);
+
+    impl LockProvider for Tenant {
+        fn create_lock(&self, spec: LockSpec) -> Arc<dyn Lock> {
+            let name = format!("acme:{}", spec.name());
+            self.0.create_lock(spec.with_name(name))
+        }
+    }
+
+    let backend = Scripted::honest();
+    let tenant = Tenant(both(&backend).1);
+    let renewal = RenewalPolicy::default().hold_at_most(60 * SECOND);
+    let retry = RetryPolicy::default().wait_forever();
+    let spec = LockSpec::new("k").with_renewal(renewal).with_retry(retry);
+    backend.steal("shop:acme:k", 100 * SECOND);
+    let guard = tenant.create_lock(spec).acquire().await.unwrap();
+    assert_eq!(guard.key().as_str(), "shop:acme:k");
+    assert_eq!(guard.lost().await, lock_core::LossReason::HeldTooLong);
+}
+
+/// A glob import brings all traits into scope. They must not hide the methods of the types.
 #[tokio::test(start_paused = true)]
 async fn the_traits_do_not_change_what_a_call_on_a_concrete_type_means() {
     use lock_core::*;

@@ -26,13 +26,14 @@ use crate::types::error::LockError;
 use crate::types::holder::Holder;
 use crate::types::key::LockKey;
 use crate::types::name::LockName;
+pub use with::LockExt;
 
 /// A lock, independent of its implementation. Code that takes a `dyn Lock` can be tested with a
 /// mock. A [`LockProvider`](crate::LockProvider) creates such locks by name.
 ///
 /// A `dyn Lock` also has [`run`](#method.run), [`try_run`](#method.try_run), [`with`](#method.with)
 /// and [`try_with`](#method.try_with). They call only `acquire` or `try_acquire`, so a wrapper or a
-/// mock needs nothing else for them. In generic code, write `(&lock as &dyn Lock).run(..)`.
+/// mock needs nothing else for them. For a generic type or a mock, import [`LockExt`].
 ///
 /// [`DistributedLock`] implements it for every backend. To support a new store, implement
 /// [`LockBackend`](crate::LockBackend) instead.
@@ -396,5 +397,25 @@ impl Lock for DistributedLock {
 
     async fn status(&self) -> Result<Option<Holder>, LockError> {
         Self::status(self).await
+    }
+}
+
+// Not for every `Arc<L>`: this trait would then hide the methods of `L` that have the same names.
+#[async_trait]
+impl Lock for Arc<dyn Lock + '_> {
+    fn key(&self) -> &LockKey {
+        (**self).key()
+    }
+
+    async fn try_acquire(&self) -> Result<LockGuard, LockError> {
+        (**self).try_acquire().await
+    }
+
+    async fn acquire(&self) -> Result<LockGuard, LockError> {
+        (**self).acquire().await
+    }
+
+    async fn status(&self) -> Result<Option<Holder>, LockError> {
+        (**self).status().await
     }
 }

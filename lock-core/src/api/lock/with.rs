@@ -1,30 +1,9 @@
-//! Running code under a lock: a [`DistributedLock`], or any `dyn Lock`.
-
-use std::ops::AsyncFnOnce;
-use std::pin::pin;
+//! Running code under a lock: a [`DistributedLock`], or any [`Lock`].
 
 use super::{DistributedLock, Lock};
+use crate::api::calls::{closure_calls, never_fails, run_body};
 use crate::api::guard::LockGuard;
 use crate::types::error::LockError;
-
-/// Runs `$body` under `$guard`, gives up the lock, and evaluates to the body's output. Returns from
-/// the calling function if the lock is lost.
-///
-/// This is a macro because another `async fn` would store the closure a second time, and would make
-/// the types of nested calls deeper.
-macro_rules! run_body {
-    ($guard:ident, $body:ident, $has_failed:expr) => {{
-        let output = $guard.run_until_lost(pin!($body(&$guard))).await?;
-        let failed = $has_failed(&output);
-        $guard.finish(failed, None).await?;
-        output
-    }};
-}
-
-/// The body of `run` counts as successful whatever it returns.
-fn never_fails<T>(_output: &T) -> bool {
-    false
-}
 
 impl DistributedLock {
     /// Acquires the lock, runs `body` with its guard, and then releases the lock or leaves it to
@@ -44,6 +23,9 @@ impl DistributedLock {
     /// - The errors of [`acquire`](Self::acquire), and those of the body.
     /// - [`LockError::Lost`] if the lock was lost before the body was done, even if the body
     ///   returned `Ok`.
+    ///
+    /// An error of the body can look like one of this lock, such as the `Busy` of an inner lock. To
+    /// know whether the body has started, use [`run`](Self::run), which keeps the two apart.
     ///
     /// A failed release is not an error: it is retried in the background, and the call returns the
     /// body's result.
@@ -71,7 +53,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         let guard = LockGuard::new(self.acquirer()?.acquire().await?);
-        run_body!(guard, body, Result::is_err)
+        run_body!(guard, body, Result::is_err, None)
     }
 
     /// Like [`with`](Self::with), but makes one attempt to take the lock, and does not wait.
@@ -79,22 +61,19 @@ impl DistributedLock {
     /// # Errors
     ///
     /// The errors of [`try_acquire`](Self::try_acquire), and otherwise those of
-    /// [`with`](Self::with).
+    /// [`with`](Self::with). A `Busy` can also come from a lock inside the body. So to skip work
+    /// that another process is doing, use [`try_run`](Self::try_run).
     ///
     /// # Cancel safety
     ///
     /// As for [`with`](Self::with).
     ///
     /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn import() -> Result<u64, LockError> { Ok(7) }
+    /// # use lock_core::Locks;
+    /// # async fn import() -> std::io::Result<u64> { Ok(7) }
     /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// match locks.lock("import").try_with(async |_guard| import().await).await {
-    ///     Ok(rows) => println!("{rows} rows"),
-    ///     Err(LockError::Busy { holder, .. }) => println!("{holder} imports already"),
-    ///     Err(error) => return Err(error),
-    /// }
+    /// # async fn main(locks: Locks) -> std::io::Result<()> {
+    /// let rows = locks.lock("import").try_with(async |_guard| import().await).await?;
     /// # Ok(()) }
     /// ```
     pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
@@ -103,7 +82,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
     {
         let guard = LockGuard::new(self.acquirer()?.try_acquire().await?);
-        run_body!(guard, body, Result::is_err)
+        run_body!(guard, body, Result::is_err, None)
     }
 
     /// Like [`with`](Self::with), for a body that returns any value. The body counts as successful
@@ -131,7 +110,7 @@ impl DistributedLock {
         F: AsyncFnOnce(&LockGuard) -> T,
     {
         let guard = LockGuard::new(self.acquirer()?.acquire().await?);
-        Ok(run_body!(guard, body, never_fails))
+        Ok(run_body!(guard, body, never_fails, None))
     }
 
     /// Like [`run`](Self::run), but makes one attempt to take the lock, and does not wait.
@@ -146,131 +125,57 @@ impl DistributedLock {
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};
+    /// # async fn import() -> Result<u64, LockError> { Ok(7) }
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// match locks.lock("cleanup").try_run(async |_guard| println!("cleaning up")).await {
-    ///     Err(error) if error.is_busy() => Ok(()), // another process does it
-    ///     result => result,
+    /// match locks.lock("import").try_run(async |_guard| import().await).await {
+    ///     Ok(Ok(rows)) => println!("{rows} rows"),
+    ///     Ok(Err(error)) => println!("the import has started, and failed: {error}"),
+    ///     Err(LockError::Busy { holder, .. }) => println!("{holder} imports already"),
+    ///     Err(error) => return Err(error),
     /// }
-    /// # }
+    /// # Ok(()) }
     /// ```
     pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
     where
         F: AsyncFnOnce(&LockGuard) -> T,
     {
         let guard = LockGuard::new(self.acquirer()?.try_acquire().await?);
-        Ok(run_body!(guard, body, never_fails))
+        Ok(run_body!(guard, body, never_fails, None))
     }
 }
 
+// A generic method cannot be part of a trait object, so it is defined on the object's type.
 impl dyn Lock + '_ {
-    /// Calls [`acquire`](Lock::acquire), runs `body` with the guard, and releases the lock:
-    /// see [`DistributedLock::run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{Lock, LockError};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
-    /// # let lock: &dyn Lock = &locks.lock("sum");
-    /// let sum = lock.run(async |_guard| 1 + 1).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn run<T, F>(&self, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let guard = self.acquire().await?;
-        Ok(run_body!(guard, body, never_fails))
-    }
-
-    /// Calls [`try_acquire`](Lock::try_acquire), runs `body` with the guard, and releases the lock:
-    /// see [`DistributedLock::try_run`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::try_run`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{Lock, LockError};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
-    /// # let lock: &dyn Lock = &locks.lock("sum");
-    /// let sum = lock.try_run(async |_guard| 1 + 1).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockGuard) -> T,
-    {
-        let guard = self.try_acquire().await?;
-        Ok(run_body!(guard, body, never_fails))
-    }
-
-    /// Calls [`acquire`](Lock::acquire), runs `body` with the guard, and releases the lock:
-    /// see [`DistributedLock::with`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{Lock, LockError};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
-    /// # let lock: &dyn Lock = &locks.lock("sum");
-    /// let sum = lock.with(async |_guard| Ok::<_, LockError>(1 + 1)).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        let guard = self.acquire().await?;
-        run_body!(guard, body, Result::is_err)
-    }
-
-    /// Calls [`try_acquire`](Lock::try_acquire), runs `body` with the guard, and releases the lock:
-    /// see [`DistributedLock::try_with`].
-    ///
-    /// # Errors
-    ///
-    /// See [`DistributedLock::try_with`].
-    ///
-    /// # Cancel safety
-    ///
-    /// See [`DistributedLock::with`].
-    ///
-    /// ```
-    /// # use lock_core::{Lock, LockError};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
-    /// # let lock: &dyn Lock = &locks.lock("sum");
-    /// let sum = lock.try_with(async |_guard| Ok::<_, LockError>(1 + 1)).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockGuard) -> Result<T, E>,
-    {
-        let guard = self.try_acquire().await?;
-        run_body!(guard, body, Result::is_err)
+    closure_calls! {
+        pub fn(&self) -> LockGuard { self }
+        example(lock, "let lock: &dyn Lock = &locks.lock(name);")
     }
 }
+
+/// Adds the closure calls to every [`Lock`]. Import it for a generic type, a mock or a lock of your
+/// own. A `dyn Lock` and a [`DistributedLock`] need no import.
+///
+/// ```
+/// # extern crate lock_core as fencelock;
+/// use fencelock::{Lock, LockError, LockExt};
+///
+/// async fn charge(lock: impl Lock) -> Result<(), LockError> {
+///     lock.run(async |_guard| println!("charging the card")).await
+/// }
+/// # #[fixtures::example(memory)]
+/// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
+/// # charge(locks.lock("k")).await }
+/// ```
+///
+/// Use `Lock` as the bound. With this trait as the bound, the compiler cannot prove that the
+/// futures are `Send`.
+#[expect(async_fn_in_trait, reason = "callers see the one implementation")]
+pub trait LockExt: Lock {
+    closure_calls! {
+        fn(&self) -> LockGuard { self }
+        example(lock, "let lock = LockProviderExt::lock(&locks, name);")
+    }
+}
+
+impl<L: Lock + ?Sized> LockExt for L {}

@@ -4,10 +4,9 @@ mod acquire;
 mod guard;
 mod watch;
 
-use std::ops::AsyncFnOnce;
-use std::pin::pin;
 use std::time::Duration;
 
+use crate::api::calls::closure_calls;
 use crate::api::lock::DistributedLock;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
@@ -30,6 +29,10 @@ pub use guard::LockSetGuard;
 /// responds well within the operation timeout, batches grow to 1,000. So 1,000 locks take 4 to 12
 /// batches, and the CPU time grows in proportion to the size. Sets are tested with 1,000 locks on
 /// Redis, PostgreSQL and a quorum, and with 10,000 in memory.
+///
+/// [`run`](Self::run) and the other closure calls treat the set as one lock. They return the errors
+/// of [`acquire`](Self::acquire) or [`try_acquire`](Self::try_acquire), and cancel the body if any
+/// of the locks is lost.
 ///
 /// A limit of [`RenewalPolicy::hold_at_most`] counts from the grant of each lock, so it includes
 /// the wait for the others.
@@ -147,131 +150,8 @@ impl LockSet {
         SetAcquirer::new(self, waits).acquire().await
     }
 
-    /// Acquires all locks, runs `body` with their guard, and then releases them: see
-    /// [`DistributedLock::with`]. If one of the locks is lost, the body is dropped at its current
-    /// await point.
-    ///
-    /// # Errors
-    ///
-    /// - The errors of [`acquire`](Self::acquire), and those of the body.
-    /// - [`LockError::Lost`] if one of the locks was lost before the body was done, even if the
-    ///   body returned `Ok`.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped or the body panics, the body is dropped and the locks are released
-    /// in the background.
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn transfer() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let accounts = locks.all([("account", 9), ("account", 3)]);
-    /// accounts.with(async |_guard| transfer().await).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
-    {
-        let guard = self.take(true).await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), None).await?;
-        result
-    }
-
-    /// Like [`with`](Self::with), but makes one attempt to take each lock.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`try_acquire`](Self::try_acquire), and otherwise those of
-    /// [`with`](Self::with).
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`with`](Self::with).
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn transfer() -> Result<(), LockError> { Ok(()) }
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let accounts = locks.all([("account", 9), ("account", 3)]);
-    /// match accounts.try_with(async |_guard| transfer().await).await {
-    ///     Err(error) if error.is_busy() => println!("try again later"),
-    ///     result => result?,
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_with<T, E, F>(&self, body: F) -> Result<T, E>
-    where
-        E: From<LockError>,
-        F: AsyncFnOnce(&LockSetGuard) -> Result<T, E>,
-    {
-        let guard = self.take(false).await?;
-        let result = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(result.is_err(), None).await?;
-        result
-    }
-
-    /// Like [`with`](Self::with), for a body that returns any value: see [`DistributedLock::run`].
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`acquire`](Self::acquire), and [`LockError::Lost`] if one of the locks was
-    /// lost before the body was done.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`with`](Self::with).
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let rows = locks.all(["orders", "stock"]).run(async |_guard| 7).await?;
-    /// # Ok(()) }
-    /// ```
-    pub async fn run<T, F>(&self, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockSetGuard) -> T,
-    {
-        let guard = self.take(true).await?;
-        let output = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, None).await?;
-        Ok(output)
-    }
-
-    /// Like [`run`](Self::run), but makes one attempt to take each lock.
-    ///
-    /// # Errors
-    ///
-    /// The errors of [`try_acquire`](Self::try_acquire), and [`LockError::Lost`] as for `run`.
-    ///
-    /// # Cancel safety
-    ///
-    /// As for [`with`](Self::with).
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// match locks.all(["orders", "stock"]).try_run(async |_guard| 7).await {
-    ///     Ok(rows) => println!("{rows} rows"),
-    ///     Err(error) if error.is_busy() => println!("a table is in use"),
-    ///     Err(error) => return Err(error),
-    /// }
-    /// # Ok(()) }
-    /// ```
-    pub async fn try_run<T, F>(&self, body: F) -> Result<T, LockError>
-    where
-        F: AsyncFnOnce(&LockSetGuard) -> T,
-    {
-        let guard = self.take(false).await?;
-        let output = guard.run_until_lost(pin!(body(&guard))).await?;
-        guard.finish(false, None).await?;
-        Ok(output)
+    closure_calls! {
+        pub fn(&self) -> LockSetGuard { self }
+        example(set, "let set = locks.all([\"orders\", \"stock\"]);")
     }
 }

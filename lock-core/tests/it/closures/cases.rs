@@ -247,6 +247,17 @@ async fn only_run_and_with_wait_for_a_busy_lock() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn try_run_keeps_the_busy_error_of_an_inner_lock_apart() {
+    let backend = Scripted::honest();
+    let body = async |_: &LockGuard| lock(&backend).try_run(async |_| ()).await;
+    let result = lock(&backend).try_run(body).await;
+    assert!(
+        matches!(result, Ok(Err(LockError::Busy { .. }))),
+        "{result:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn each_call_drops_its_body_after_a_loss() {
     for call in CALLS {
         let backend = Scripted::honest();
