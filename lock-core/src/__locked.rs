@@ -3,12 +3,15 @@
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::api::guard::LockGuard;
-use crate::api::lock::DistributedLock;
+use crate::api::lock::{DistributedLock, Lock};
 use crate::api::lock_set::{LockSet, LockSetGuard};
+use crate::api::lock_spec::LockSpec;
 use crate::api::locks::Locks;
+use crate::api::provider::LockProvider;
 #[cfg(feature = "calendar")]
 use crate::jobs::{OncePer, PeriodGuard};
 use crate::types::error::LockError;
@@ -35,7 +38,42 @@ impl<const N: usize> LockName for [Piece<'_>; N] {
     }
 }
 
-/// Creates the lock of a function.
+/// Finds the provider in the option `locks`. It has a method because a method call also looks
+/// behind references and wrappers, such as an `Arc<Locks>`.
+pub trait AsProvider {
+    fn __as_lock_provider(&self) -> &Self {
+        self
+    }
+}
+
+impl<P: LockProvider + ?Sized> AsProvider for P {}
+
+/// The only provider that has sets, jobs and `keep_for`.
+#[diagnostic::on_unimplemented(
+    message = "`#[locked]` needs a `Locks` for several keys, `every` and `once_per`",
+    label = "a `LockProvider`, but not a `Locks`",
+    note = "a `LockProvider` creates only single locks: pass the `Locks` itself in `locks = ..`"
+)]
+pub trait AsLocks {
+    fn as_locks(&self) -> &Locks;
+}
+
+impl AsLocks for Locks {
+    fn as_locks(&self) -> &Locks {
+        self
+    }
+}
+
+/// Creates the lock of a function that any provider can serve.
+pub fn provided_lock<const N: usize>(
+    provider: Result<&(impl LockProvider + ?Sized), LockError>,
+    name: [Piece<'_>; N],
+    options: impl FnOnce(LockSpec) -> LockSpec,
+) -> Result<Arc<dyn Lock>, LockError> {
+    Ok(provider?.create_lock(options(LockSpec::new(name))))
+}
+
+/// Creates the lock of a function with `every` or `once_per`.
 pub fn lock<const N: usize, L>(
     locks: Result<&Locks, LockError>,
     name: [Piece<'_>; N],
@@ -53,19 +91,22 @@ pub fn lock_all(
     Ok(options(locks?.all(names)))
 }
 
-/// Acquires the lock. With a `period`, it first checks that the lock can be kept.
-pub async fn acquire(
-    lock: Result<DistributedLock, LockError>,
-    period: Option<Duration>,
-) -> Result<LockGuard, LockError> {
-    let lock = lock?;
-    if period.is_some() {
-        lock.check_keepable()?;
-    }
-    lock.acquirer()?.acquire().await.map(LockGuard::new)
+/// Acquires the result of [`provided_lock`].
+pub async fn acquire(lock: Result<Arc<dyn Lock>, LockError>) -> Result<LockGuard, LockError> {
+    (*lock?).acquire().await
 }
 
-/// Like [`acquire`], for a function with several keys.
+/// Checks that the lock of a function with `every` can be kept, and acquires it.
+pub async fn acquire_to_keep(
+    lock: Result<DistributedLock, LockError>,
+) -> Result<LockGuard, LockError> {
+    let lock = lock?;
+    lock.check_keepable()?;
+    lock.acquire().await
+}
+
+/// Acquires the locks of a function with several keys. With a `period`, it first checks that they
+/// can be kept.
 pub async fn acquire_all(
     locks: Result<LockSet, LockError>,
     period: Option<Duration>,

@@ -104,6 +104,12 @@ impl Parse for Arguments {
 }
 
 impl Arguments {
+    /// Whether the function needs a `Locks`, because a `LockProvider` has no sets, no jobs and no
+    /// `keep_for`.
+    pub(crate) fn needs_locks(&self) -> bool {
+        self.templates.len() > 1 || self.every.is_some() || self.once_per.is_some()
+    }
+
     /// Rejects options that conflict with `once_per`, or that require it when it is missing. `seen`
     /// has the names of the given options.
     fn check_once_per(&self, seen: &[Ident]) -> Result<()> {

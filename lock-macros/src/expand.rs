@@ -91,15 +91,26 @@ fn under_lock(
     let skip = arguments
         .skip
         .map(|_| quote!(::core::result::Result::Err(#error) if #error.is_busy() => return #none,));
-    let (acquire, run, finish) = match (&arguments.once_per, &*arguments.templates) {
-        (Some(_), _) => (quote!(acquire_once), quote!(run_once), quote!(finish_once)),
-        (None, [_]) => (quote!(acquire), quote!(run), quote!(finish)),
-        (None, _) => (quote!(acquire_all), quote!(run_all), quote!(finish_all)),
-    };
     let period = match (&arguments.once_per, arguments.every.map(duration)) {
         (Some(_), _) => quote!(),
         (None, Some(period)) => quote!(::core::option::Option::Some(#period)),
         (None, None) => quote!(::core::option::Option::None),
+    };
+    let (acquire, run, finish) = match (&arguments.once_per, &*arguments.templates) {
+        (Some(_), _) => (
+            quote!(acquire_once(#lock)),
+            quote!(run_once),
+            quote!(finish_once),
+        ),
+        (None, [_]) if arguments.needs_locks() => {
+            (quote!(acquire_to_keep(#lock)), quote!(run), quote!(finish))
+        }
+        (None, [_]) => (quote!(acquire(#lock)), quote!(run), quote!(finish)),
+        (None, _) => (
+            quote!(acquire_all(#lock, #period)),
+            quote!(run_all),
+            quote!(finish_all),
+        ),
     };
     let granted = match arguments.once_per {
         Some(_) => quote! {
@@ -113,7 +124,7 @@ fn under_lock(
     Ok(quote! {
         let #returns = #support::returns::<#output>();
         let #lock = #lock_or_error;
-        let #guard = match #support::#acquire(#lock, #period).await {
+        let #guard = match #support::#acquire.await {
             #granted
             #skip
             ::core::result::Result::Err(#error) => return #returns.refused(#error),
@@ -133,8 +144,8 @@ fn under_lock(
     })
 }
 
-/// An expression of type `Result<DistributedLock, LockError>`, or `Result<LockSet, LockError>` for
-/// several keys, or `Result<OncePer, LockError>`.
+/// An expression of type `Result<L, LockError>`. `L` is a `LockSet` for several keys, a `OncePer`
+/// with `once_per`, a `DistributedLock` with `every`, and otherwise an `Arc<dyn Lock>`.
 fn lock_expression(arguments: &Arguments, known: &[Ident]) -> Result<TokenStream> {
     let krate = &arguments.krate;
     let support = support(arguments);
@@ -142,13 +153,27 @@ fn lock_expression(arguments: &Arguments, known: &[Ident]) -> Result<TokenStream
     let names = names.map(|template| name(template, &support, known));
     let names = names.collect::<Result<Vec<_>>>()?;
     let locks = match &arguments.locks {
-        Some(locks) => quote_spanned!(locks.span()=> ::core::result::Result::Ok(&(#locks))),
+        Some(locks) => {
+            // Errors point to the option, but lints know that the call is not the user's code.
+            let span = Span::call_site().located_at(locks.span());
+            let mut provider = quote_spanned!(span=> (&(#locks)).__as_lock_provider());
+            if arguments.needs_locks() {
+                provider = quote!(#support::AsLocks::as_locks(#provider));
+            }
+            quote!(::core::result::Result::Ok(#provider))
+        }
         None => quote!(#krate::Locks::global()),
     };
     let options = options(arguments);
-    Ok(match &*names {
-        [name] => quote!(#support::lock(#locks, #name, |lock| lock #options)),
-        _ => quote!(#support::lock_all(#locks, &[#(&#names),*], |lock| lock #options)),
+    let (create, names) = match &*names {
+        [name] if arguments.needs_locks() => (quote!(lock), quote!(#name)),
+        [name] => (quote!(provided_lock), quote!(#name)),
+        _ => (quote!(lock_all), quote!(&[#(&#names),*])),
+    };
+    let lock = quote!(#support::#create(#locks, #names, |lock| lock #options));
+    Ok(match arguments.locks {
+        Some(_) => quote!({ use #support::AsProvider as _; #lock }),
+        None => lock,
     })
 }
 

@@ -10,6 +10,7 @@
 #[path = "../../src/duration.rs"]
 mod duration;
 mod locked;
+mod providers;
 mod shapes;
 #[allow(dead_code, reason = "its unit tests use a part of it")]
 #[path = "../../src/template.rs"]

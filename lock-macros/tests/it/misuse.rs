@@ -4,8 +4,8 @@
 use std::env;
 use std::process::Command;
 
-/// The version that wrote `names.stderr`, `stores.stderr` and `types.stderr`. Other versions have
-/// other messages.
+/// The version that wrote the files with the compiler's own messages. Other versions have other
+/// messages.
 const COMPILER: &str = "rustc 1.95.";
 
 #[test]
@@ -18,7 +18,7 @@ fn each_misuse_has_a_message_with_advice() {
     let version = Command::new(compiler).arg("--version").output().unwrap();
     let version = String::from_utf8(version.stdout).unwrap();
     if version.starts_with(COMPILER) || env::var_os("CI").is_some() {
-        for compiler in ["names", "stores", "types"] {
+        for compiler in ["names", "providers", "stores", "types"] {
             cases.compile_fail(format!("tests/misuse/{compiler}.rs"));
         }
     } else {
