@@ -1,4 +1,4 @@
-//! The payment route of a service that depends only on the traits, with its tests:
+//! The payment routes of a service that depends only on the traits, with their tests:
 //! `cargo test --example payment_traits --features mock`.
 
 use std::collections::HashSet;
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::post};
-use fencelock::{LockError, LockProvider, LockSpec};
+use fencelock::{LockError, LockProvider, LockSpec, RenewalPolicy, locked};
 use tokio::sync::Mutex;
 
-/// How long a request for the status waits for a payment that is in progress.
-const STATUS_WAIT: Duration = Duration::from_secs(5);
+/// A payment that takes longer than this is cancelled, and gives up its lock.
+const LONGEST_PAYMENT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 struct Shop {
@@ -24,12 +24,14 @@ struct Shop {
 pub fn router(locks: Arc<dyn LockProvider>) -> Router {
     Router::new()
         .route("/orders/{order}/payment", post(pay).get(status))
+        .route("/orders/{order}/refund", post(refund))
         .with_state(Shop::new(locks))
 }
 
 /// Pays an order, unless another request is paying it.
 async fn pay(State(shop): State<Shop>, Path(order): Path<u64>) -> StatusCode {
-    let guard = match shop.locks.lock(("payment", order)).try_acquire().await {
+    let lock = shop.locks.create_lock(payment_lock(order));
+    let guard = match lock.try_acquire().await {
         Ok(guard) => guard,
         Err(error) => return status_of(&error),
     };
@@ -41,11 +43,22 @@ async fn pay(State(shop): State<Shop>, Path(order): Path<u64>) -> StatusCode {
     }
 }
 
-/// Reports whether an order is paid, after a payment in progress has ended.
+fn payment_lock(order: u64) -> LockSpec {
+    let renewal = RenewalPolicy::default().hold_at_most(LONGEST_PAYMENT);
+    LockSpec::new(("payment", order)).with_renewal(renewal)
+}
+
+/// Reports whether an order is paid. It takes no lock, which would make a concurrent payment fail.
 async fn status(State(shop): State<Shop>, Path(order): Path<u64>) -> StatusCode {
-    let spec = LockSpec::new(("payment", order)).with_wait(STATUS_WAIT);
-    let lock = shop.locks.create_lock(spec);
-    match lock.run(async |_guard| shop.is_paid(order).await).await {
+    match shop.is_paid(order).await {
+        true => StatusCode::OK,
+        false => StatusCode::NOT_FOUND,
+    }
+}
+
+/// Refunds an order, after a payment in progress has ended.
+async fn refund(State(shop): State<Shop>, Path(order): Path<u64>) -> StatusCode {
+    match shop.refund(order).await {
         Ok(true) => StatusCode::OK,
         Ok(false) => StatusCode::NOT_FOUND,
         Err(error) => status_of(&error),
@@ -76,6 +89,12 @@ impl Shop {
             self.paid.lock().await.insert(order);
         }
     }
+
+    /// Returns whether the order was paid.
+    #[locked("payment:{order}", wait = "5s", locks = self.locks)]
+    async fn refund(&self, order: u64) -> Result<bool, LockError> {
+        Ok(self.paid.lock().await.remove(&order))
+    }
 }
 
 #[cfg(test)]
@@ -101,7 +120,7 @@ mod tests {
         let mut lock = MockLock::new();
         lock.expect_try_acquire()
             .returning(|| mock::guard_now("payment:7"));
-        let shop = shop_with(LockSpec::new(("payment", 7)), lock);
+        let shop = shop_with(payment_lock(7), lock);
         assert_eq!(pay(State(shop.clone()), Path(7)).await, 200);
         assert!(shop.is_paid(7).await);
     }
@@ -112,7 +131,7 @@ mod tests {
         let handle = guard.loss();
         let mut lock = MockLock::new();
         lock.expect_try_acquire().return_once(|| Ok(guard));
-        let shop = shop_with(LockSpec::new(("payment", 7)), lock);
+        let shop = shop_with(payment_lock(7), lock);
         let (code, ()) = tokio::join!(pay(State(shop.clone()), Path(7)), async {
             sleep(SECOND).await;
             mock::lose(&handle, LossReason::Taken);
@@ -122,13 +141,20 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_status_is_unavailable_while_the_store_is_down() {
+    async fn a_refund_is_unavailable_while_the_store_is_down() {
         let key = LockKey::new("payment:7").unwrap();
         let error = LockError::from_backend(&key, BackendError::transient("connection refused"));
         let mut lock = MockLock::new();
         lock.expect_acquire().return_once(|| Err(error));
-        let shop = shop_with(LockSpec::new(("payment", 7)).with_wait(STATUS_WAIT), lock);
-        assert_eq!(status(State(shop), Path(7)).await, 503);
+        let shop = shop_with(LockSpec::new(("payment", 7)).with_wait(5 * SECOND), lock);
+        assert_eq!(refund(State(shop), Path(7)).await, 503);
+    }
+
+    #[tokio::test]
+    async fn the_status_takes_no_lock() {
+        // A mock without expectations panics at any call.
+        let shop = Shop::new(Arc::new(MockLockProvider::new()));
+        assert_eq!(status(State(shop), Path(7)).await, 404);
     }
 
     /// Mocks do not exclude each other, so a test of concurrent requests needs a store.
@@ -139,6 +165,7 @@ mod tests {
         assert_eq!(status(state(), Path(7)).await, 404);
         assert!(timeout(SECOND, pay(state(), Path(7))).await.is_err());
         assert_eq!(pay(state(), Path(7)).await, 409);
-        assert_eq!(status(state(), Path(7)).await, 200);
+        // The refund waits for the payment, and finds the order paid.
+        assert_eq!(refund(state(), Path(7)).await, 200);
     }
 }

@@ -35,12 +35,13 @@
 //!
 //! | Python | fencelock |
 //! |---|---|
-//! | `DistributedLock(redis, name, timeout, retry_times, retry_delay)` | `locks.lock(name).with_ttl(timeout).with_retry(RetryPolicy::every(delay).max_retries(times))` |
+//! | `DistributedLock(redis, name, timeout, retry_times, retry_delay)` | `locks.lock(name).with_retry(RetryPolicy::every(delay).max_retries(times))` |
+//! | a `timeout` that covers the longest work | `with_renewal(RenewalPolicy::default().hold_at_most(timeout))`. Keep the default ttl, because a crash blocks the lock for one ttl |
 //! | `acquire(blocking=False)`, and then HTTP 409 | `try_acquire()` |
 //! | `auto_renewal=True` | the default |
 //! | `async with` | `lock.with(closure)` |
 //! | a function that locks on a global client | `locks.install_global()?` in `main`, and then `with_lock(name, closure)` |
-//! | a decorator with a name and a timeout | `#[locked("report:{date}", ttl = "300s")]` |
+//! | a decorator with a name and a timeout | `#[locked("report:{date}")]`, with `hold_at_most` on its `Locks` |
 //! | deliberately not releasing | `guard.leave_to_expire()`, or `guard.keep_for(period)` for work that runs once per period |
 //! | code without async | `fencelock::blocking` |
 
@@ -87,6 +88,9 @@ Environment:
 /// How soon a client should try again: the work of most routes is done by then.
 const USUAL_WAIT: Duration = Duration::from_secs(1);
 
+/// Work that takes longer than this is cancelled, so that a route that hangs gives up its lock.
+const LONGEST_WORK: Duration = Duration::from_secs(300);
+
 type Result<T, E = Refusal> = std::result::Result<T, E>;
 type Reply = Result<Json<Value>>;
 
@@ -108,7 +112,8 @@ pub(crate) async fn serve(without_lock: bool) -> Result<(), Box<dyn Error + Send
     let shop = Arc::new(Shop {
         locks: connect()
             .await?
-            .with_label(format!("shop-{}", std::process::id())),
+            .with_label(format!("shop-{}", std::process::id()))
+            .with_renewal(RenewalPolicy::default().hold_at_most(LONGEST_WORK)),
         files: Files::open(number("LOCK_SHOP_STOCK", 100)?)?,
         work: Duration::from_millis(number("LOCK_SHOP_WORK", 100)?),
         without_lock,
@@ -276,7 +281,7 @@ async fn refresh_cache(State(shop): State<Arc<Shop>>, Path(key): Path<String>) -
 }
 
 /// The attribute takes the lock, runs the function and releases the lock.
-#[locked("report:daily:{date}", ttl = "300s", wait = "1s", locks = shop.locks())]
+#[locked("report:daily:{date}", wait = "1s", locks = shop.locks())]
 async fn daily_report(State(shop): State<Arc<Shop>>, Path(date): Path<String>) -> Reply {
     shop.work().await;
     Ok(Json(json!({ "date": date, "status": "written" })))

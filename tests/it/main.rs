@@ -45,6 +45,7 @@ mod recipes;
 mod service;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
+mod shop_on_traits;
 mod spawned;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod standby;

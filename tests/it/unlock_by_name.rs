@@ -38,3 +38,13 @@ async fn a_forgotten_ticket_expires_and_cannot_unlock_the_next_holder() {
     locks.resume(&next).await.unwrap().release().await.unwrap();
     assert!(lock.try_acquire().await.is_ok());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_is_forgotten_in_a_map_expires_without_renewal() {
+    let locks = Locks::new(MemoryBackend::new()).with_renewal(fencelock::RenewalPolicy::never());
+    let forgotten = locks.lock("order:7").acquire().await.unwrap();
+    sleep(Duration::from_secs(31)).await;
+    let next = locks.lock("order:7").try_acquire().await.unwrap();
+    assert!(forgotten.release().await.unwrap_err().is_lost());
+    next.release().await.unwrap();
+}
