@@ -22,16 +22,16 @@ const GROWTH: usize = 10;
 /// A batch above [`BATCH_SIZE`] is still in time if the store becomes this many times slower.
 const SLOWDOWN: u32 = 8;
 
-/// A batch that takes less than this has no latency worth saving. A larger one would only need more
-/// CPU time for each lock, about a fifth at [`MAX_BATCH_SIZE`].
-const NEGLIGIBLE: Duration = Duration::from_millis(1);
+/// Batches that take less than this stay at [`BATCH_SIZE`]. A larger one would save little latency,
+/// and needs more CPU time for each lock: about a fifth at [`MAX_BATCH_SIZE`].
+const SHORT_BATCH: Duration = Duration::from_millis(3);
 
 /// The size of the next batch, after one of `size` requests that `took` so long.
 ///
 /// It assumes the worst case, in which the store has served these requests one after the other.
 pub(super) fn next_batch_size(size: usize, took: Duration, op_timeout: Duration) -> usize {
     let grown = size.saturating_mul(GROWTH);
-    if took < NEGLIGIBLE {
+    if took < SHORT_BATCH {
         return grown.min(BATCH_SIZE);
     }
     let budget = divide(op_timeout, SLOWDOWN).as_nanos();
