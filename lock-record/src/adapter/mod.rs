@@ -16,6 +16,7 @@ use lock_core::Holder;
 use lock_core::backend::force::{
     Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
 };
+use lock_core::backend::kit::RecordFacts;
 use lock_core::backend::kit::{JobKeys, lock};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Moment, Owner,
@@ -190,14 +191,13 @@ impl<S: RecordStore> RecordBackend<S> {
         ))
     }
 
-    /// Returns how much later than its ttl an entry may expire, for the macro `backend_tests!`. The
-    /// inner value is `None` if the backend does not use the store's clock.
+    /// Describes this backend for the macro `backend_tests!`, which gets `None` from any other.
     #[doc(hidden)]
-    pub async fn __record_facts(&self) -> Result<Option<Option<Duration>>, BackendError> {
+    pub async fn __record_facts(&self) -> Result<Option<RecordFacts>, BackendError> {
         let clock = self.store.now().await?.zip(self.margin);
         let lateness =
             clock.map(|(now, margin)| now.resolution.saturating_mul(2).saturating_add(margin));
-        Ok(Some(lateness))
+        Ok(Some(RecordFacts { lateness }))
     }
 
     fn state(&self, view: &View<S::Version>, moment: Moment) -> LockState<Notes> {

@@ -8,9 +8,8 @@
 use std::future::{Ready, ready};
 use std::sync::Arc;
 
+use lock_core::backend::kit::RecordFacts;
 use lock_core::{BackendError, ForceRelease};
-
-use super::profile::RecordFacts;
 
 /// The items of `backend_tests!` that only a [`TcpFixture`](crate::TcpFixture) needs.
 #[doc(hidden)]

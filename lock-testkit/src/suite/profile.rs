@@ -16,10 +16,6 @@ use crate::deployment::steps::{ROUNDING, new_key};
 use crate::gap::{Declaration, Gap};
 use crate::tcp_proxy::{Interception, TcpProxy};
 
-/// What a `RecordBackend` says about itself: how much later than its ttl an entry may expire, or
-/// `None` without a clock.
-pub(super) type RecordFacts = Option<Duration>;
-
 /// The round trips of an attempt on a record store: a read, a clock sample, and a write of two.
 const USUAL_ROUND_TRIPS: usize = 4;
 
@@ -66,7 +62,8 @@ impl Profile {
             }
         }
         gaps.extend(operator.is_none().then_some(Gap::ForceRelease));
-        let lacks_clock = capabilities.watched_expiry || matches!(record, Some(None));
+        let lacks_clock =
+            capabilities.watched_expiry || record.is_some_and(|facts| facts.lateness.is_none());
         gaps.extend(lacks_clock.then_some(Gap::Clock));
 
         let mut mends = false;
@@ -86,7 +83,7 @@ impl Profile {
             _ => ability.is_declared_in(&capabilities),
         };
 
-        let lateness = record.map(|lateness| lateness.unwrap_or_default().max(SECOND / 2));
+        let lateness = record.map(|facts| facts.lateness.unwrap_or_default().max(SECOND / 2));
         let resolution = store.resolution.max(lateness.unwrap_or_default());
         assert!(
             resolution <= ROUNDING,

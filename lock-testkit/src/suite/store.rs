@@ -8,10 +8,11 @@ use std::process::Command;
 use std::sync::{Arc, OnceLock, PoisonError, RwLock};
 use std::time::Duration;
 
+use lock_core::backend::kit::RecordFacts;
 use lock_core::{BackendError, ForceRelease, LockBackend, LockKey};
 
 use super::fixture::{Deployed, Served};
-use super::profile::{Profile, RecordFacts};
+use super::profile::Profile;
 use super::server::Server;
 use super::{TcpFixture, untested};
 use crate::cases::child_processes::{ChildContext, set_current_test};

@@ -37,6 +37,7 @@ pub mod misplaced_password;
 mod operators;
 mod per_runtime;
 mod reconnecting;
+mod record_facts;
 mod recovery;
 mod renewals;
 mod resolver;
@@ -72,6 +73,7 @@ pub use {
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
+    self::record_facts::RecordFacts,
     self::recovery::{InspectionTimer, Pause, RecoveryPause, ServerHistory},
     crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},
