@@ -65,6 +65,7 @@ impl Election {
     pub fn watch(&self) -> LeaderWatch {
         LeaderWatch {
             election: self.clone(),
+            has_reported: false,
             last: None,
         }
     }
@@ -117,8 +118,9 @@ impl Leader {
 #[derive(Debug, Clone)]
 pub struct LeaderWatch {
     election: Election,
-    /// What the last call returned, if there was one.
-    last: Option<Option<Leader>>,
+    /// Whether `changed` has returned a result. `last` has no meaning before that.
+    has_reported: bool,
+    last: Option<Leader>,
 }
 
 impl LeaderWatch {
@@ -166,13 +168,14 @@ impl LeaderWatch {
                     rejections = RejectionTimer::default();
                     outage.answered();
                     let leader = holder.and_then(Leader::new);
-                    if self.last.as_ref() != Some(&leader) {
-                        self.last = Some(leader.clone());
+                    if !self.has_reported || self.last != leader {
+                        self.has_reported = true;
+                        self.last.clone_from(&leader);
                         return Ok(leader);
                     }
                 }
                 Err(error) => {
-                    let Some(backoff) = rejections.pause_after(&error, self.last.is_some()) else {
+                    let Some(backoff) = rejections.pause_after(&error, self.has_reported) else {
                         return Err(error);
                     };
                     outage.failed(&error, lock.keys_in_logs());

@@ -136,7 +136,7 @@ impl Lease {
     ///   change the entry's expiry without the next holder knowing.
     /// - The entry's remaining time does not exceed the ttl that the waiter asked for.
     pub(super) fn try_hand_off(self: &Arc<Self>) -> bool {
-        if self.next_fencing().is_none() || self.context.store.is_closed() {
+        if !self.has_spare_token() || self.context.store.is_closed() {
             return false;
         }
         let now = Moment::now();
@@ -216,15 +216,11 @@ impl Lease {
             && requirements.handoff.allows(handoffs, elapsed)
     }
 
-    /// The store grants a range of fencing tokens, and each hand-off uses one of them. Returns the
-    /// part of that range that is still unused, or `None` if no token is left. Returns `Some(None)`
-    /// if the store does not issue fencing tokens.
-    fn next_fencing(&self) -> Option<Option<FencingRange>> {
-        let Some(range) = self.fencing else {
-            return Some(None);
-        };
-        let next = FencingToken::new(range.first().get().checked_add(1)?);
-        (next <= range.last()).then(|| Some(FencingRange::new(next, range.last())))
+    /// The store grants a range of fencing tokens, and each hand-off uses one of them. A store
+    /// without fencing tokens has no such limit.
+    fn has_spare_token(&self) -> bool {
+        self.fencing
+            .is_none_or(|range| without_first(range).is_some())
     }
 
     /// Sets a timer that cancels the hand-off if the next waiter does not accept this lease in
@@ -268,7 +264,10 @@ impl Lease {
         linger: Duration,
         now: Moment,
     ) -> Option<(InFlightCall, Arc<Self>)> {
-        let fencing = self.next_fencing()?;
+        let fencing = match self.fencing {
+            Some(range) => Some(without_first(range)?),
+            None => None,
+        };
         let (call, state) = InFlightCall::unschedule(Arc::clone(self.store()), || {
             let mut old = self.state();
             if old.entry != EntryState::Offered || old.validity.remaining(now) <= SIGNAL_LEAD {
@@ -375,4 +374,10 @@ impl Lease {
         let schedule = here.as_ref().unwrap_or(&self.schedule);
         self.release_on(schedule, LossReason::Released);
     }
+}
+
+/// The tokens of `range` that are left for the next holder, or `None` if there are none.
+fn without_first(range: FencingRange) -> Option<FencingRange> {
+    let next = FencingToken::new(range.first().get().checked_add(1)?);
+    (next <= range.last()).then(|| FencingRange::new(next, range.last()))
 }
