@@ -60,6 +60,7 @@
 //! A folder imports only the folders listed below it:
 //!
 //! ```text
+//! __cli.rs            the functions that only the command calls
 //! __locked.rs         the functions that `#[locked]` calls
 //! jobs/               jobs that run once for each period of the calendar
 //! api/                the types that applications use
@@ -91,6 +92,8 @@
 // `--no-deps`, so only our package `quickstart` enables the feature.
 #![cfg_attr(feature = "relative-doc-links", doc(html_root_url = "../"))]
 
+#[doc(hidden)]
+pub mod __cli;
 #[doc(hidden)]
 pub mod __locked;
 mod api;
@@ -131,9 +134,6 @@ pub use api::provider::{LockProvider, LockProviderExt};
 pub use api::ticket::Ticket;
 #[doc(inline)]
 pub use backend::{LockBackend, LockKey};
-#[cfg(feature = "calendar")]
-#[doc(hidden)]
-pub use jobs::AfterBackoff as __AfterBackoff;
 #[cfg(feature = "calendar")]
 pub use jobs::{
     JobEnd, JobEvent, JobFailure, JobHandle, JobHistory, JobOutcome, JobRun, JobStarts, JobState,

@@ -26,7 +26,8 @@ impl Job {
     /// lock but not the job's notes.
     pub(crate) async fn read(lock: &DistributedLock) -> Self {
         let read = async {
-            let (runs, is_only_kept) = (lock.job_runs().await?, lock.is_only_kept().await?);
+            let runs = lock.job_runs().await?;
+            let is_only_kept = fencelock::__cli::is_only_kept(&lock).await?;
             Ok::<_, LockError>(Self { runs, is_only_kept })
         };
         read.await.unwrap_or_else(|error| {

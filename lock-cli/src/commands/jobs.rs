@@ -103,7 +103,7 @@ async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
 async fn reset_starts(store: &Store, key: &LockKey) -> Result<u8, Failure> {
     let delete = async {
         // A quorum counts no starts, and neither does a job whose key is too long.
-        match (&store.members()[..], key.__helper("starts")) {
+        match (&store.members()[..], fencelock::__cli::starts_key(key)) {
             ([server], Some(starts)) => server.force_release(&starts).await,
             _ => Ok(None),
         }

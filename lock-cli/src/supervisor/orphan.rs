@@ -32,7 +32,7 @@ type Message = (Vec<Vec<u8>>, Option<Credentials>, Vec<Option<String>>);
 fn keys(run: &Run) -> Vec<LockKey> {
     let keys = run.keys.iter();
     let keys = keys.flat_map(|name| LockKey::with_prefix(&run.store.prefix, name));
-    let keys = keys.flat_map(|key| [key.__helper("running"), Some(key)]);
+    let keys = keys.flat_map(|key| [fencelock::__cli::running_key(&key), Some(key)]);
     keys.flatten().collect()
 }
 

@@ -267,14 +267,11 @@ impl Locks {
             have_ended
         });
         let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await == Some(true);
-        is_done && !self.__has_unrecorded_job()
+        is_done && !self.has_unrecorded_job()
     }
 
-    /// For the CLI: whether a job has succeeded but may run again, because the store entry that
-    /// records the success has not been written or extended.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn __has_unrecorded_job(&self) -> bool {
+    /// Whether a job has succeeded, but its success is not yet recorded for long enough.
+    pub(crate) fn has_unrecorded_job(&self) -> bool {
         self.context.store.unrecorded_jobs.load(Ordering::SeqCst) > 0
     }
 

@@ -4,6 +4,7 @@
 //!
 //! | Module | Contents |
 //! |---|---|
+//! | `cli` | what only the command calls |
 //! | `timer` | repeated jobs, and single calls that share their backoff |
 //! | `once` | a job's options, and the steps before a run |
 //! | `run` | a run, its end and its metrics |
@@ -27,6 +28,7 @@ mod timer {
     mod unsettled;
     mod watch;
 }
+pub(crate) mod cli;
 mod calendar {
     mod bounds;
     pub(super) mod per;
@@ -59,5 +61,4 @@ pub use self::history::starts::JobStarts;
 pub use self::notes::{JobRun, JobState};
 pub use self::once::OncePer;
 pub use self::run::guard::PeriodGuard;
-pub use self::timer::single_call::AfterBackoff;
 pub use self::timer::spawn::{JobEnd, JobHandle};

@@ -44,7 +44,7 @@ pub struct LockOptions {
     names_key: bool,
     is_candidate: bool,
     standby_interval: Option<Duration>,
-    grace: Duration,
+    pub(crate) grace: Duration,
 }
 
 impl Default for LockOptions {
@@ -187,32 +187,15 @@ impl LockOptions {
     }
 
     /// For elections and `fencelock lead`: the caller may wait behind one holder forever.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn __as_candidate(mut self, is_candidate: bool) -> Self {
-        self.is_candidate = is_candidate;
+    pub(crate) const fn for_candidate(mut self) -> Self {
+        self.is_candidate = true;
         self
     }
 
-    /// For elections and `fencelock lead`: see [`crate::Election::with_standby_interval`].
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn __with_standby_interval(mut self, interval: Option<Duration>) -> Self {
+    /// See [`crate::Election::with_standby_interval`].
+    pub(crate) const fn with_standby_interval(mut self, interval: Option<Duration>) -> Self {
         self.standby_interval = interval;
         self
-    }
-
-    /// For `fencelock run`, which ends its job `grace` before the deadline: a failed renewal must
-    /// be retried before that time. `grace` is capped at half of the ttl.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn __with_grace(mut self, grace: Duration) -> Self {
-        self.grace = grace;
-        self
-    }
-
-    pub(super) const fn grace(&self) -> Duration {
-        self.grace
     }
 
     pub(crate) const fn is_candidate(&self) -> bool {

@@ -93,7 +93,7 @@ impl ResolvedOptions {
             // At most 100.
             renewals_per_ttl: u16::try_from(renewal.renewals()).unwrap_or_default(),
             handoff_times: handoff.max_times(),
-            grace_percent: percent_of(ttl, options.grace().min(divide(ttl, 2))),
+            grace_percent: percent_of(ttl, options.grace.min(divide(ttl, 2))),
             guard: options.guard(),
             names_key: options.names_key(),
             has_default_timeout: options.op_timeout().is_none(),
@@ -219,6 +219,7 @@ fn limit(nanos: u64) -> Option<Duration> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::__cli::with_grace;
     use crate::policy::RenewalPolicy;
 
     const MS: Duration = Duration::from_millis(1);
@@ -282,8 +283,8 @@ mod tests {
             (usual().with_op_timeout(SECOND), 1_000),
             (usual().with_op_timeout(20 * SECOND), 9_000),
             (often(), 10_000),
-            (often().__with_grace(15 * SECOND), 5_400),
-            (usual().__with_grace(9 * SECOND), 4_950),
+            (with_grace(often(), 15 * SECOND), 5_400),
+            (with_grace(usual(), 9 * SECOND), 4_950),
         ] {
             let timeout = resolve(&options).unwrap().renewal_timeout(options.ttl());
             assert!(

@@ -211,8 +211,9 @@ async fn the_interval_has_no_effect_on_a_quorum() {
         Locks::new(Quorum::new(members).unwrap()).lock("k")
     };
     let leader = quorum().acquire().await.unwrap();
-    let options = LockOptions::default().with_wait(HOUR).__as_candidate(true);
-    let waiting = waiter(&quorum().with_options(options.__with_standby_interval(Some(HOUR))));
+    let options = LockOptions::default().with_wait(HOUR);
+    let options = lock_core::__cli::as_candidate(options, Some(HOUR));
+    let waiting = waiter(&quorum().with_options(options));
     sleep(MINUTE).await;
     assert!(
         stores

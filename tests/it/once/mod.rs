@@ -319,12 +319,12 @@ async fn a_lock_that_is_only_kept_differs_from_its_next_holder() {
         .keep_for(31 * SECOND)
         .await
         .unwrap();
-    assert!(!lock.is_only_kept().await.unwrap());
-    lock.note_as_kept().await.unwrap();
-    assert!(lock.is_only_kept().await.unwrap());
+    assert!(!fencelock::__cli::is_only_kept(&lock).await.unwrap());
+    fencelock::__cli::note_as_kept(&lock).await.unwrap();
+    assert!(fencelock::__cli::is_only_kept(&lock).await.unwrap());
     store.evict("job");
     let _running = lock.clone().with_label("next").acquire().await.unwrap();
-    assert!(!lock.is_only_kept().await.unwrap());
+    assert!(!fencelock::__cli::is_only_kept(&lock).await.unwrap());
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,7 @@
 //! Single calls that wait for the shared backoff, as those of `fencelock run --backoff` do.
 
-use fencelock::{
-    __AfterBackoff as AfterBackoff, ForceRelease as _, LockKey, PeriodGuard, RenewalPolicy,
-};
+use fencelock::__cli::{AfterBackoff, acquire_after_backoff};
+use fencelock::{ForceRelease as _, LockKey, PeriodGuard, RenewalPolicy};
 use futures_util::future::join_all;
 
 use super::repeat::{MINUTE, into_next, job};
@@ -13,7 +12,7 @@ fn daily(store: impl LockBackend, wait: Duration) -> OncePer {
 }
 
 async fn acquire(job: OncePer) -> Option<PeriodGuard> {
-    guard_of(job.__acquire_after_backoff(true).await.unwrap())
+    guard_of(acquire_after_backoff(&job, true).await.unwrap())
 }
 
 /// The guard of a call whose wait outlasts the backoff, or `None` if the period is done.
@@ -47,7 +46,7 @@ async fn starts_of(count: usize, outage: Duration) -> (Vec<u64>, usize) {
     let began = Moment::now();
     let machine = async |_| {
         let job = daily(store.client(), HOUR);
-        let guard = match job.__acquire_after_backoff(true).await {
+        let guard = match acquire_after_backoff(&job, true).await {
             Err(LockError::TooManyStarts { .. }) => return Err(()),
             other => guard_of(other.unwrap()),
         };
@@ -113,7 +112,7 @@ async fn a_call_whose_wait_ends_first_uses_no_start_and_knows_when_the_next_is_d
         let began = Moment::now();
         let call = async |waits| {
             let job = daily(store.client(), wait * SECOND);
-            job.__acquire_after_backoff(waits).await.unwrap()
+            acquire_after_backoff(&job, waits).await.unwrap()
         };
         // Concurrent calls do not find the lock busy.
         let results = join_all([call(waits), call(waits), call(waits)]).await;
@@ -137,7 +136,7 @@ async fn a_job_that_still_runs_is_busy_and_not_in_its_backoff() {
     let _running = acquire(daily(store.client(), HOUR)).await.unwrap();
     for waits in [false, true] {
         let job = daily(store.client(), SECOND);
-        let error = job.__acquire_after_backoff(waits).await.unwrap_err();
+        let error = acquire_after_backoff(&job, waits).await.unwrap_err();
         assert!(error.is_busy(), "{error}");
     }
 }

@@ -5,11 +5,11 @@ use std::pin::pin;
 use std::slice;
 use std::time::Duration;
 
+use fencelock::__cli::{self, AfterBackoff};
 use fencelock::backend::Capabilities;
 use fencelock::{
-    __AfterBackoff as AfterBackoff, DistributedLock, Holder, JobFailure, JobState, LocalHandoff,
-    LockBackend as _, LockError, LockGuard, LockOptions, LockSetGuard, LossReason, Period,
-    PeriodGuard, RenewalPolicy,
+    DistributedLock, Holder, JobFailure, JobState, LocalHandoff, LockBackend as _, LockError,
+    LockGuard, LockOptions, LockSetGuard, LossReason, Period, PeriodGuard, RenewalPolicy,
 };
 use tokio::time::{sleep, timeout};
 
@@ -87,16 +87,17 @@ fn options(can: Capabilities, run: &Run) -> LockOptions {
     } else {
         divide(hold.ttl, 8)
     };
-    let mut options = LockOptions::default()
-        .__as_candidate(run.leads)
-        .__with_standby_interval(run.standby_interval)
-        .__with_grace(hold.grace().saturating_add(login))
+    let grace = hold.grace().saturating_add(login);
+    let mut options = __cli::with_grace(LockOptions::default(), grace)
         .with_ttl(hold.ttl)
         .with_renewal(renewal)
         // This process needs only one fencing token. Without hand-offs it reserves no others, so
         // `status` shows the exact token.
         .with_local_handoff(LocalHandoff::never())
         .with_label(run.label());
+    if run.leads {
+        options = __cli::as_candidate(options, run.standby_interval);
+    }
     if let Some(wait) = run.wait {
         options = options.with_wait(wait);
     }
@@ -277,7 +278,7 @@ async fn take(
             job = job.with_max_starts(limit);
         }
         let guard = match waits {
-            _ if run.backoff => match job.__acquire_after_backoff(waits).await? {
+            _ if run.backoff => match __cli::acquire_after_backoff(&job, waits).await? {
                 AfterBackoff::Started(guard) => Some(*guard),
                 AfterBackoff::Done => None,
                 AfterBackoff::NotDue(time) => return Ok(Taken::NotDue(time)),
@@ -403,12 +404,12 @@ impl Held {
             (Self::Job(mut job), _) => {
                 if let Some(cause) = failure {
                     log::step(&"recording the failure, and releasing the lock");
-                    if is_final && let Err(error) = job.__use_up_period().await {
+                    if is_final && let Err(error) = __cli::use_up_period(&mut job).await {
                         print_error(&format_args!(
                             "the job may run again, because recording this run failed: {error}"
                         ));
                     }
-                    job.__failed_with(cause, was_stopped).await;
+                    __cli::failed_with(job, cause, was_stopped).await;
                     return Ok(());
                 }
                 let period = job.period();
@@ -459,7 +460,7 @@ async fn keep(
         for key in &run.keys {
             // The note is only for `status --all`, and the user may lack the permission to write
             // it.
-            if store.locks.lock(key).note_as_kept().await.is_err() {
+            if __cli::note_as_kept(&store.locks.lock(key)).await.is_err() {
                 break;
             }
         }

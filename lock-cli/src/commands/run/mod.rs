@@ -89,7 +89,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     }
     let _listing = run.keys.first().filter(|_| run.is_listed).map(|name| {
         let election = store.locks.election(name).with_ttl(run.hold.ttl);
-        election.with_label(run.label()).listed().__enter_list()
+        fencelock::__cli::enter_list(&election.with_label(run.label()).listed())
     });
     let result = loop {
         let acquire = Box::pin(held::acquire(&store, run, period.as_ref()));
@@ -125,7 +125,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
         Ended::Lost => return Ok(exit::LOST),
         Ended::LostAfterExit(code) => return Ok(code_after_loss(code)),
     };
-    let is_unrecorded = store.locks.__has_unrecorded_job();
+    let is_unrecorded = fencelock::__cli::has_unrecorded_job(&store.locks);
     if is_unrecorded {
         print_error(
             &"the job may run again after a day, although it has succeeded: the store did not \

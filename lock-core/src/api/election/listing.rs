@@ -83,14 +83,6 @@ impl Election {
         Ok(BTreeSet::from_iter(labels).into_iter().collect())
     }
 
-    /// Lists this candidate until the returned value is dropped. It is for the CLI, which acquires
-    /// the leader's lock directly.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn __enter_list(&self) -> impl Send + use<> {
-        Listing::start(self)
-    }
-
     fn list(&self) -> Result<DistributedLock, LockError> {
         self.lock.store().check_limit(self.lock.key(), UNLIMITED)?;
         let list = self.lock.helper("candidates", "the list of candidates")?;
@@ -105,13 +97,13 @@ impl Election {
 
 /// A candidate's entry in the list, if it is listed. Dropping it leaves the list in the background.
 #[derive(Default)]
-pub(super) struct Listing {
+pub(crate) struct Listing {
     _task: Option<AbortOnDrop>,
     guard: Arc<Mutex<Option<LockGuard>>>,
 }
 
 impl Listing {
-    pub(super) fn start(election: &Election) -> Self {
+    pub(crate) fn start(election: &Election) -> Self {
         let guard = Arc::default();
         let runtime = Handle::try_current().ok().filter(|_| election.is_listed);
         let task =

@@ -13,7 +13,7 @@
 
 pub(crate) mod candidate;
 pub(crate) mod leader;
-mod listing;
+pub(crate) mod listing;
 pub(crate) mod observer;
 mod run;
 mod takeover;
@@ -69,7 +69,7 @@ pub struct Election {
 
 impl Election {
     pub(crate) fn new(lock: DistributedLock) -> Self {
-        let options = lock.options().clone().__as_candidate(true);
+        let options = lock.options().clone().for_candidate();
         let lock = lock
             .with_options(options)
             .with_retry(RetryPolicy::default().wait_forever())
@@ -194,7 +194,7 @@ impl Election {
     #[must_use]
     pub fn with_standby_interval(mut self, interval: Duration) -> Self {
         let options = self.lock.options().clone();
-        let options = options.__with_standby_interval(Some(interval));
+        let options = options.with_standby_interval(Some(interval));
         self.lock = self.lock.with_options(options);
         self
     }

@@ -38,7 +38,7 @@ pub(crate) const FAILED: &[&str] = &["failed1", "failed2"];
 /// The key of the marker that a job holds in addition to its lock while it runs.
 pub(crate) const RUNNING: &str = "running";
 /// The key of the note that marks a lock as kept after its work is done. It expires with the lock.
-const KEPT: &str = "kept";
+pub(crate) const KEPT: &str = "kept";
 
 /// By how much the remaining times of a lock and of its note [`KEPT`] may differ.
 const KEPT_TOLERANCE: Duration = Duration::from_secs(5);
@@ -157,33 +157,8 @@ impl DistributedLock {
         Ok(runs)
     }
 
-    /// Records that the work under this lock is done, after [`LockGuard::keep_for`]. Then
-    /// [`is_only_kept`](Self::is_only_kept) and `fencelock status --all` can distinguish the lock
-    /// from one whose holder hangs. Takes three round trips.
-    ///
-    /// # Errors
-    ///
-    /// As for [`try_acquire`](Self::try_acquire). The lock is kept in any case.
-    ///
-    /// # Cancel safety
-    ///
-    /// If the future is dropped, the note may be missing.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use lock_core::{LockError, Locks};
-    /// # async fn write_report() {}
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// let lock = locks.lock("report");
-    /// let guard = lock.try_acquire().await?;
-    /// guard.run(write_report()).await?;
-    /// guard.keep_for(Duration::from_secs(60 * 60)).await?;
-    /// lock.note_as_kept().await?;
-    /// # Ok(()) }
-    /// ```
-    #[doc(hidden)]
-    pub async fn note_as_kept(&self) -> Result<(), LockError> {
+    /// See [`crate::__cli::note_as_kept`].
+    pub(crate) async fn note_as_kept(&self) -> Result<(), LockError> {
         let Some(holder) = self.status().await? else {
             return Ok(());
         };
@@ -192,28 +167,8 @@ impl DistributedLock {
         note.try_acquire().await?.keep_for(time).await
     }
 
-    /// Whether the lock is busy only because it is kept after work that is done: see
-    /// [`note_as_kept`](Self::note_as_kept). Takes at most two operation timeouts.
-    ///
-    /// # Errors
-    ///
-    /// As for [`status`](Self::status).
-    ///
-    /// # Cancel safety
-    ///
-    /// Dropping the future has no effect.
-    ///
-    /// ```
-    /// # use lock_core::{LockError, Locks};
-    /// # #[fixtures::example(memory)]
-    /// # async fn main(locks: Locks) -> Result<(), LockError> {
-    /// if locks.lock("report").is_only_kept().await? {
-    ///     println!("the report is done, and its lock is kept until the next one is due");
-    /// }
-    /// # Ok(()) }
-    /// ```
-    #[doc(hidden)]
-    pub async fn is_only_kept(&self) -> Result<bool, LockError> {
+    /// See [`crate::__cli::is_only_kept`].
+    pub(crate) async fn is_only_kept(&self) -> Result<bool, LockError> {
         let (Some(holder), Ok(note)) = (self.status().await?, self.note(KEPT)) else {
             return Ok(false);
         };

@@ -25,7 +25,7 @@ use crate::types::holder::Holder;
 use crate::types::label::shortened;
 use crate::types::owner::MAX_LABEL_BYTES;
 
-const STARTS: &str = "starts";
+pub(crate) const STARTS: &str = "starts";
 
 /// A start that the store has counted.
 #[derive(Debug)]

@@ -242,12 +242,11 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub async fn failed_with(self, cause: JobFailure) {
-        self.__failed_with(cause, false).await;
+        self.record_failure(cause, false).await;
     }
 
-    /// For the CLI: marks the period as done without a success, as `any_result` does before a run.
-    #[doc(hidden)]
-    pub async fn __use_up_period(&mut self) -> Result<(), LockError> {
+    /// See [`crate::__cli::use_up_period`].
+    pub(crate) async fn use_up_period(&mut self) -> Result<(), LockError> {
         let Some(key) = self.room.take() else {
             return Ok(());
         };
@@ -256,10 +255,8 @@ impl PeriodGuard {
         self.guard.run(note.write(last_try)).await?
     }
 
-    /// Like `failed_with`, for the CLI. It records the signal or the exit code as the `cause`, and
-    /// says separately whether the job `was_stopped`.
-    #[doc(hidden)]
-    pub async fn __failed_with(mut self, cause: JobFailure, was_stopped: bool) {
+    /// Like `failed_with`. If the job `was_stopped`, its start is not counted, whatever the cause.
+    pub(crate) async fn record_failure(mut self, cause: JobFailure, was_stopped: bool) {
         self.last_poll.take();
         let cause = self.recorder.loss_or(cause);
         self.recorder.end(JobOutcome::Failed(cause));

@@ -34,10 +34,11 @@ pub enum AfterBackoff {
 }
 
 impl OncePer {
-    /// For the CLI: like `acquire` if it `waits`, and otherwise like `try_acquire`, but the job
-    /// starts only after the backoff of `with_max_starts`. It reports no metrics.
-    #[doc(hidden)]
-    pub async fn __acquire_after_backoff(&self, waits: bool) -> Result<AfterBackoff, LockError> {
+    /// See [`crate::__cli::acquire_after_backoff`].
+    pub(crate) async fn acquire_after_backoff(
+        &self,
+        waits: bool,
+    ) -> Result<AfterBackoff, LockError> {
         let period = self.check()?;
         let began = Moment::now();
         let retry = self.retry_in(&period);

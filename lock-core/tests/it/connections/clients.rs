@@ -25,7 +25,7 @@ async fn client(world: Arc<World>, design: Design, index: usize) {
     let mut options = LockOptions::default().with_ttl(secs(ttl));
     if is_command {
         options = options.with_renewal(RenewalPolicy::per_ttl(10));
-        options = options.__with_grace(grace + secs(ttl / 8.0));
+        options = lock_core::__cli::with_grace(options, grace + secs(ttl / 8.0));
     }
     let locks = Locks::new(Store::connect(&world, design).await).with_options(options);
     for number in 0..held {

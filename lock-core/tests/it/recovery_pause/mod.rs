@@ -236,8 +236,11 @@ async fn a_pause_uses_up_neither_the_wait_nor_the_start_of_a_job() {
         let job = lock.once_in(period).with_max_starts(1);
         assert!(job.try_acquire().await.unwrap_err().pause_left().is_some());
         let guard = match waits_for_backoff {
-            true => match job.__acquire_after_backoff(true).await.unwrap() {
-                lock_core::__AfterBackoff::Started(guard) => Some(*guard),
+            true => match lock_core::__cli::acquire_after_backoff(&job, true)
+                .await
+                .unwrap()
+            {
+                lock_core::__cli::AfterBackoff::Started(guard) => Some(*guard),
                 other => panic!("{other:?}"),
             },
             false => job.acquire().await.unwrap(),

@@ -161,10 +161,14 @@ async fn both_versions_note_a_kept_lock_in_the_same_way() {
         "{old}:fencelock:kept",
         &RELEASED.replace(':', ":kept "),
     ));
-    assert!(table.locks().lock("old").is_only_kept().await.unwrap());
+    assert!(
+        fencelock::__cli::is_only_kept(&table.locks().lock("old"))
+            .await
+            .unwrap()
+    );
 
     let lock = table.locks().lock("new").with_label("web 1");
     lock.acquire().await.unwrap().keep_for(TTL).await.unwrap();
-    lock.note_as_kept().await.unwrap();
+    fencelock::__cli::note_as_kept(&lock).await.unwrap();
     assert_eq!(label(&table, "{new}:fencelock:kept"), "kept web 1");
 }
