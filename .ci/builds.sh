@@ -174,4 +174,6 @@ benchmarks() {
     "$CARGO_TARGET_DIR/debug/fencelock-compare" --quick --plots "$work/plots" \
         --workload redis-one --workload redis-many-network --workload redis-work-16 --workload postgres-one \
         --workload postgres-many --workload postgres-crowd --workload quorum-3 --workload memory --workload files-one
+    cargo build --quiet --locked -p breadth -p lock-cli --no-default-features --features breadth/all
+    "$CARGO_TARGET_DIR/debug/breadth" --size 2 >/dev/null
 }

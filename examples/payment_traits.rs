@@ -20,7 +20,7 @@ struct Shop {
     paid: Arc<Mutex<HashSet<u64>>>,
 }
 
-/// In `main`, pass `Arc::new(locks.clone())`, and keep `locks` for `drain` and `shutdown`.
+/// In `main`, pass `Arc::new(locks.clone())`, and keep `locks` for `stop`.
 pub fn router(locks: Arc<dyn LockProvider>) -> Router {
     Router::new()
         .route("/orders/{order}/payment", post(pay).get(status))

@@ -125,7 +125,7 @@ pub(crate) async fn serve(without_lock: bool) -> Result<(), Box<dyn Error + Send
         .with_graceful_shutdown(stop_signal())
         .await?;
     // Other processes get these locks now, and not only when their ttl is over.
-    shop.locks.shutdown().await;
+    shop.locks.stop(Duration::from_secs(20)).await;
     Ok(())
 }
 

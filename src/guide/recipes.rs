@@ -125,8 +125,8 @@
 //!
 //! A new worker gets its shards within a few rounds. A shard moves between two messages, and the
 //! shards of a dead worker move after the ttl. While nothing changes, a worker sends at most two
-//! requests in each round. A lost lock cancels a message at any `.await`, so keep the progress where
-//! the next worker finds it.
+//! requests in each round. A lost lock cancels a message at any `.await`, so keep the progress
+//! where the next worker finds it.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/shards.rs")]

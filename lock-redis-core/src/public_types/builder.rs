@@ -35,7 +35,7 @@ macro_rules! public_builder {
         /// | `with_replicas` | add `+wait` |
         /// | `with_native_commands` | use `+set +delifeq +type +getrange +pttl +info` as the second line. On Redis, write `+delex` for `+delifeq` |
         /// | cheaper locks for many concurrent tasks, from Redis 7 on | add `+exists` |
-        /// | listing locks and jobs | add `+scan` |
+        /// | listing locks and jobs | add `+scan`. With `+exists`, a list without a prefix sends fewer requests |
         ///
         /// Locks also work without `+info`, but the backend then cannot detect a server that evicts
         /// locks, a replica that accepts writes, a restart or a failover. With Redis 6.2 or native

@@ -137,7 +137,8 @@ pub trait ForceRelease: LockBackend {
     /// there are more than `at_most`, returns any `at_most` of them.
     ///
     /// The store is searched in small steps, so a lock that is taken or released meanwhile may be
-    /// missing.
+    /// missing. On Redis, an empty `prefix` finds only locks that have a fencing counter. Those of
+    /// a quorum and those taken with native commands have none.
     ///
     /// # Errors
     ///
