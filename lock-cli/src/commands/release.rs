@@ -151,7 +151,7 @@ async fn force(
     let outcome = force_lock(&server, &key, &condition).await?;
     // Also delete the `kept` note, so that the next job can write its own. Ignore errors: only
     // `status --all` reads the note, and the user may lack the permission to delete it.
-    if let (ForceOutcome::Released(_), Some(note)) = (&outcome, fencelock::__cli::kept_key(key)) {
+    if let (ForceOutcome::Released(_), Some(note)) = (&outcome, fencelock::__cli::kept_key(&key)) {
         let _ = server.force_release(&note).await;
     }
     Ok(outcome)

@@ -409,7 +409,7 @@ impl Held {
                             "the job may run again, because recording this run failed: {error}"
                         ));
                     }
-                    __cli::failed_with(job, cause, was_stopped).await;
+                    __cli::failed_with(*job, cause, was_stopped).await;
                     return Ok(());
                 }
                 let period = job.period();
