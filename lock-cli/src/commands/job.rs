@@ -27,7 +27,7 @@ impl Job {
     pub(crate) async fn read(lock: &DistributedLock) -> Self {
         let read = async {
             let runs = lock.job_runs().await?;
-            let is_only_kept = fencelock::__cli::is_only_kept(&lock).await?;
+            let is_only_kept = fencelock::__cli::is_only_kept(lock).await?;
             Ok::<_, LockError>(Self { runs, is_only_kept })
         };
         read.await.unwrap_or_else(|error| {
