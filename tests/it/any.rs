@@ -206,3 +206,15 @@ async fn a_lock_that_this_process_is_releasing_counts_as_free() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn locks_that_this_process_holds_cost_no_request() {
+    let store = Faulty::around(store());
+    let locks = Locks::new(store.clone());
+    let all = locks.all((0..20).map(|number| ("shard", number)));
+    let _all = all.acquire().await.unwrap();
+    let before = store.calls().len();
+    let result = shards(&locks, 20).try_acquire().await;
+    assert!(result.unwrap_err().is_busy());
+    assert_eq!(store.calls().len(), before);
+}
