@@ -22,6 +22,10 @@ const GROWTH: usize = 10;
 /// A batch above [`BATCH_SIZE`] is still in time if the store becomes this many times slower.
 const SLOWDOWN: u32 = 8;
 
+/// The longest time that a batch above [`BATCH_SIZE`] may be expected to take. Other locks wait
+/// behind it on the connection, and their timeouts can be much shorter than the set's.
+const LONG_BATCH: Duration = Duration::from_millis(100);
+
 /// Batches that take less than this stay at [`BATCH_SIZE`]. A larger one would save little latency,
 /// and needs more CPU time for each lock: about a fifth at [`MAX_BATCH_SIZE`].
 const SHORT_BATCH: Duration = Duration::from_millis(3);
@@ -34,7 +38,7 @@ pub(super) fn next_batch_size(size: usize, took: Duration, op_timeout: Duration)
     if took < SHORT_BATCH {
         return grown.min(BATCH_SIZE);
     }
-    let budget = divide(op_timeout, SLOWDOWN).as_nanos();
+    let budget = divide(op_timeout, SLOWDOWN).min(LONG_BATCH).as_nanos();
     let affordable = budget
         .saturating_mul(size as u128)
         .checked_div(took.as_nanos())

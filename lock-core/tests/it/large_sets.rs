@@ -45,9 +45,10 @@ async fn ten_thousand_free_locks_are_taken_and_released_in_batches() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn batches_stay_small_on_a_slow_store() {
-    let backend = Scripted::honest().with_latency(OP / 8);
-    let guard = set(&backend, 500).acquire().await.unwrap();
+async fn batches_stay_small_on_a_slow_store_whatever_the_timeout_of_the_set() {
+    let backend = Scripted::honest().with_latency(50 * MS);
+    let patient = set(&backend, 500).with_op_timeout(10 * SECOND);
+    let guard = patient.acquire().await.unwrap();
     guard.release().await.unwrap();
     assert_eq!(most_at_once(&backend, Op::Acquire), SLOW_BATCH);
     assert_eq!(most_at_once(&backend, Op::Release), SLOW_BATCH);

@@ -25,10 +25,10 @@ pub use guard::LockSetGuard;
 /// **Warning:** Deadlocks are prevented only if a task acquires all its locks in one call. Do not
 /// acquire a set while you hold another lock.
 ///
-/// Free locks are requested in batches: first one, then 10, then 100 at a time. If a batch takes at
-/// least 3 ms, but much less than the operation timeout, batches grow to 1,000. So 1,000 locks take
-/// 4 to 12 batches, and the CPU time grows about in proportion to the size. Sets are tested with
-/// 1,000 locks on Redis, PostgreSQL and a quorum, and with 10,000 in memory.
+/// Free locks are requested in batches: first one, then 10, then 100 at a time. If a batch takes
+/// between 3 ms and 100 ms, batches grow up to 1,000. So 1,000 locks take 4 to 12 batches, and the
+/// CPU time grows about in proportion to the size. Sets are tested with 1,000 locks on Redis,
+/// PostgreSQL and a quorum, and with 10,000 in memory.
 ///
 /// [`run`](Self::run) and the other closure calls treat the set as one lock. They return the errors
 /// of [`acquire`](Self::acquire) or [`try_acquire`](Self::try_acquire), and cancel the body if any
