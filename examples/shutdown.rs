@@ -3,31 +3,31 @@
 
 use std::time::Duration;
 
-use fencelock::{LockError, Locks};
-use tokio::signal;
+use fencelock::Locks;
+use tokio::{signal, sync::watch};
 
 /// Imports batches until `signal` is ready, finishes the current one, and releases all locks.
 pub async fn serve(locks: &Locks, signal: impl Future<Output = ()>) {
-    tokio::spawn(import(locks.clone()));
+    let (running, is_running) = watch::channel(());
+    tokio::spawn(import(locks.clone(), is_running));
     signal.await;
+    drop(running); // no further batch starts
     if !locks.stop(Duration::from_secs(20)).await {
         eprintln!("a batch was cancelled, or the store did not respond");
     }
 }
 
-async fn import(locks: Locks) {
-    loop {
+async fn import(locks: Locks, is_running: watch::Receiver<()>) {
+    while is_running.has_changed().is_ok() {
         let batch = locks.run("import", async |_guard| {
             println!("importing a batch");
             tokio::time::sleep(Duration::from_secs(3)).await;
             println!("the batch is done");
         });
-        match batch.await {
-            Ok(()) => {}
-            Err(LockError::Closed { .. }) => return,
-            Err(error) => eprintln!("{error}"),
+        if let Err(error) = batch.await {
+            eprintln!("{error}");
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 

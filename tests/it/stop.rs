@@ -245,6 +245,43 @@ async fn a_job_gets_the_stop_signal_and_its_start_is_not_counted() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_stop_waits_until_the_success_of_a_single_call_is_recorded() {
+    let store = crate::store();
+    let client = store.client();
+    let locks = Locks::new(client.clone());
+    let job = locks.lock("job").once_per(Per::Day);
+    let run = job.with(async |_| {
+        sleep(2 * SECOND).await;
+        client.partition();
+        Ok::<_, LockError>(())
+    });
+    let stop = async {
+        sleep(SECOND).await;
+        locks.stop(LIMIT).await
+    };
+    let heal = async {
+        sleep(WORK).await;
+        client.heal();
+    };
+    let (ran, has_finished, ()) = tokio::join!(run, stop, heal);
+    assert!(has_finished && ran.unwrap().is_some());
+    let next = Locks::new(store).lock("job").once_per(Per::Day);
+    assert!(next.try_acquire().await.unwrap().is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_reports_work_that_another_shutdown_has_cancelled() {
+    let locks = Locks::new(crate::store());
+    let body = begin_body(&locks).await;
+    let shutdown = async {
+        sleep(SECOND).await;
+        locks.shutdown().await
+    };
+    assert_eq!(tokio::join!(locks.stop(LIMIT), shutdown), (false, true));
+    assert!(is_shut_down(&body.await.unwrap()));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_job_starts_no_run_during_the_stop() {
     let locks = Locks::new(crate::store());
     let body = begin_body(&locks).await;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+
 use crate::api::any::AnyLock;
 use crate::api::calls::closure_calls;
 use crate::api::election::Election;
@@ -257,6 +259,9 @@ impl Locks {
     /// ```
     pub async fn shutdown(&self) -> bool {
         let store = &self.context.store;
+        if store.work.idle().now_or_never().is_none() {
+            store.has_cancelled_work.store(true, Ordering::SeqCst);
+        }
         let done = pin!(async {
             let closing = CloseOnDrop(&self.context);
             // No body is polled from now on, so none can succeed after its lock was released.

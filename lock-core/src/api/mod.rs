@@ -9,7 +9,7 @@ mod allocation_tests;
 pub(crate) mod any;
 #[cfg(feature = "blocking")]
 pub mod blocking;
-mod body;
+pub(crate) mod body;
 mod calls;
 pub(crate) mod check_statement;
 pub(crate) mod concurrent;

@@ -4,6 +4,7 @@
 //! closes that counter at a moment when it is zero. So a body either finishes, or never starts.
 
 use std::pin::pin;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
@@ -28,6 +29,9 @@ impl Locks {
     /// its lock, or for the work of a leader. Inside a body, it waits for that body too, and so for
     /// the whole `limit`.
     ///
+    /// The call needs a moment at which no work is running. So first end your own loops that keep
+    /// starting new work, including those of a leader.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped after its first poll, the stop continues in the background.
@@ -47,7 +51,14 @@ impl Locks {
         let locks = self.clone();
         let stop = async move {
             let has_finished = locks.finish_work(limit).await;
-            locks.shutdown().await && has_finished
+            let is_released = locks.shutdown().await;
+            // Another caller may have shut down first, for example after a second Ctrl-C.
+            let has_cancelled = locks
+                .context
+                .store
+                .has_cancelled_work
+                .load(Ordering::SeqCst);
+            has_finished && is_released && !has_cancelled
         };
         // The caller may be a body, which is dropped when its lock is lost or shut down.
         match Handle::try_current() {

@@ -236,8 +236,6 @@ impl Election {
         self
     }
 
-    /// The log of this election. A lock's name can be personal data, so the metric label is the
-    /// fallback.
     /// Closed by a graceful stop, after which no term begins.
     fn stopping(&self) -> &InFlight {
         &self.lock.store().stopping
@@ -250,6 +248,8 @@ impl Election {
         self.lock.store().closed().await;
     }
 
+    /// The log of this election. A lock's name can be personal data, so the metric label is the
+    /// fallback.
     fn log(&self) -> ElectionLog<'_> {
         let key = Some(self.lock.key().as_str());
         let key = key.filter(|_| self.lock.options().names_key());

@@ -90,6 +90,8 @@ pub(crate) struct StoreClient {
     pub(crate) spawned: Arc<InFlight>,
     /// Counts the bodies and the runs of jobs that `Locks::stop` waits for.
     pub(crate) work: Arc<InFlight>,
+    /// Whether a shutdown has begun while such work was running.
+    pub(crate) has_cancelled_work: AtomicBool,
     /// Closed when `Locks::stop` or a shutdown begins. It stops the jobs and the standbys.
     pub(crate) stopping: InFlight,
     /// Counts the places that this process's waiters have in the store's queue.
@@ -122,6 +124,7 @@ impl StoreClient {
             job_polls: Arc::default(),
             spawned: Arc::default(),
             work: Arc::default(),
+            has_cancelled_work: AtomicBool::new(false),
             stopping: InFlight::default(),
             places: Arc::default(),
             unrecorded_jobs: AtomicUsize::new(0),

@@ -348,6 +348,7 @@ impl PeriodGuard {
             meter: self.meter,
             note,
             lock,
+            _work: self.guard.take_work(),
         };
         Ok((success, self.recorder))
     }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 
 use super::meter::Meter;
+use crate::api::body::Work;
 use crate::api::lock::DistributedLock;
 use crate::engine::lease::closed::ClosedLease;
 use crate::jobs::calendar::period::Period;
@@ -26,6 +27,8 @@ pub(crate) struct Success {
     pub(crate) meter: Meter,
     pub(crate) running: Option<ClosedLease>,
     pub(crate) lock: ClosedLease,
+    /// Keeps a graceful stop waiting until the success is recorded.
+    pub(crate) _work: Option<Work>,
 }
 
 /// The job and the period of a run.

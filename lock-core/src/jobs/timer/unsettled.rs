@@ -112,6 +112,7 @@ async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
         meter: Meter::new(None),
         running: None,
         lock: lease.close_for_later().ok()?,
+        _work: None,
     };
     let task = lease
         .spawner()
