@@ -48,22 +48,6 @@ pub trait AsProvider {
 
 impl<P: LockProvider + ?Sized> AsProvider for P {}
 
-/// The only provider that has sets, jobs and `keep_for`.
-#[diagnostic::on_unimplemented(
-    message = "`#[locked]` needs a `Locks` for several keys, `every` and `once_per`",
-    label = "a `LockProvider`, but not a `Locks`",
-    note = "a `LockProvider` creates only single locks: pass the `Locks` itself in `locks = ..`"
-)]
-pub trait AsLocks {
-    fn as_locks(&self) -> &Locks;
-}
-
-impl AsLocks for Locks {
-    fn as_locks(&self) -> &Locks {
-        self
-    }
-}
-
 /// Creates the lock of a function that any provider can serve.
 pub fn provided_lock<const N: usize>(
     provider: Result<&(impl LockProvider + ?Sized), LockError>,

@@ -153,13 +153,13 @@ fn lock_expression(arguments: &Arguments, known: &[Ident]) -> Result<TokenStream
     let names = names.map(|template| name(template, &support, known));
     let names = names.collect::<Result<Vec<_>>>()?;
     let locks = match &arguments.locks {
+        Some(locks) if arguments.needs_locks() => {
+            quote_spanned!(locks.span()=> ::core::result::Result::Ok(&(#locks)))
+        }
         Some(locks) => {
             // Errors point to the option, but lints know that the call is not the user's code.
             let span = Span::call_site().located_at(locks.span());
-            let mut provider = quote_spanned!(span=> (&(#locks)).__as_lock_provider());
-            if arguments.needs_locks() {
-                provider = quote!(#support::AsLocks::as_locks(#provider));
-            }
+            let provider = quote_spanned!(span=> (&(#locks)).__as_lock_provider());
             quote!(::core::result::Result::Ok(#provider))
         }
         None => quote!(#krate::Locks::global()),
@@ -172,8 +172,8 @@ fn lock_expression(arguments: &Arguments, known: &[Ident]) -> Result<TokenStream
     };
     let lock = quote!(#support::#create(#locks, #names, |lock| lock #options));
     Ok(match arguments.locks {
-        Some(_) => quote!({ use #support::AsProvider as _; #lock }),
-        None => lock,
+        Some(_) if !arguments.needs_locks() => quote!({ use #support::AsProvider as _; #lock }),
+        _ => lock,
     })
 }
 
