@@ -8,7 +8,7 @@ use tokio::runtime::Runtime;
 
 /// Runs the three steps of the job, unless it has succeeded today. Returns whether it ran.
 ///
-/// **Warning:** `block_on` panics in async code.
+/// Call it only from synchronous code, because `block_on` panics in async code.
 pub fn close_books(
     runtime: &Runtime,
     locks: &Locks,

@@ -10,7 +10,7 @@ use tokio::{signal, sync::watch};
 
 /// `/leader` tells a load balancer or a monitor which process leads. `/ready` succeeds on all.
 ///
-/// **Warning:** Do not use `/leader` as a readiness probe in Kubernetes. A standby would never be
+/// In Kubernetes, use `/ready` as the readiness probe. With `/leader`, a standby would never be
 /// ready, and a rolling update of the Deployment would wait for it forever.
 pub fn routes(candidate: CandidateObserver) -> Router {
     Router::new()

@@ -191,8 +191,8 @@ fn routes(shop: Arc<Shop>) -> Router {
 
 /// Pays once. A second request does not wait, because the payment is in progress.
 ///
-/// **Warning:** a client that disconnects cancels this handler. That is safe here, because the
-/// payment is one write. For a payment of several steps, spawn the work as `payment.rs` does.
+/// A client that disconnects cancels this handler. That is safe here, because the payment is one
+/// write. For a payment of several steps, spawn the work as `payment.rs` does.
 async fn process_payment(State(shop): State<Arc<Shop>>, Path(order_id): Path<String>) -> Reply {
     let order = plain(&order_id)?;
     let lock = shop

@@ -12,8 +12,8 @@ const HOLDER: &str = "SELECT min(pid) FROM pg_locks JOIN pg_database ON database
 
 /// The lock, and the session that holds it.
 ///
-/// **Warning:** Do not use it for a schema migration, which should keep its advisory lock on the
-/// connection that migrates. An index build on another connection can hang behind an old waiter.
+/// Do not use it for a schema migration, which should keep its advisory lock on the connection that
+/// migrates. An index build on another connection can hang behind an old waiter.
 #[derive(Debug)]
 pub struct AdvisoryLock {
     /// A direct connection for this lock alone. One of a pool would keep the lock after a drop.

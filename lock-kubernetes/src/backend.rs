@@ -159,8 +159,7 @@ impl KubernetesBackend {
 
     /// Sets the *margin*: the tolerated clock skew between the API servers. Default: 2 s.
     ///
-    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
-    /// two holders.
+    /// If the clocks of the servers differ by more than the margin, a lock can have two holders.
     ///
     /// The client reads the server's clock once a minute, which adds a round trip to the attempt
     /// that triggers the read.

@@ -32,8 +32,8 @@ impl MysqlBackend {
     /// the transaction that checks the lock. Otherwise the check fails with error 1020 if the lock
     /// was renewed after the transaction's first read.
     ///
-    /// **Warning:** if a holder freezes after it has checked its lock in a transaction and before
-    /// `COMMIT`, no client can get the lock until the database session of that holder ends. The
+    /// If a holder freezes after it has checked its lock in a transaction and before `COMMIT`, no
+    /// client can get the lock until the database session of that holder ends. The
     /// [guide](crate::guide#check-a-lock-in-your-transaction) shows how to set an idle timeout for
     /// such sessions.
     ///

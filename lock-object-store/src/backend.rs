@@ -135,8 +135,7 @@ impl ObjectStoreBackend {
 
     /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
-    /// two holders.
+    /// If the clocks of the servers differ by more than the margin, a lock can have two holders.
     ///
     /// An expired lock stays busy for up to the margin plus another 2 s. The extra 2 s allow for
     /// the store's timestamps, which count only whole seconds. Once a minute, an attempt also reads

@@ -47,8 +47,7 @@ impl LockCheck {
     /// The limit on waiting for the client to read a response applies only if the server supports
     /// `tcp_user_timeout`.
     ///
-    /// **Warning:** with `None`, a holder that freezes in the transaction blocks the lock
-    /// indefinitely.
+    /// With `None`, a holder that freezes in the transaction blocks the lock indefinitely.
     pub const fn with_idle_limit(mut self, limit: Option<Duration>) -> Self {
         self.idle_limit = limit;
         self

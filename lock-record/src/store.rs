@@ -143,8 +143,8 @@ pub enum WriteOutcome<V> {
     Applied(V),
     /// The store has rejected the write. No copy of it was applied, and none will be.
     ///
-    /// **Warning:** if a copy was applied after all, a holder can report the loss of a lock that it
-    /// has released, and a forced release can remove the next holder too.
+    /// If a copy was applied after all, a holder can report the loss of a lock that it has
+    /// released, and a forced release can remove the next holder too.
     Rejected,
     /// The store has rejected a request, but may have applied the write: the client has retried it,
     /// or it belongs to a batch that was partly applied.

@@ -32,8 +32,8 @@ impl<V> BatchOutcome<V> {
     /// The outcome of the `sent` keys and texts, of which the server has applied `applied`. Give a
     /// clone to each writer.
     ///
-    /// **Warning:** the store must never resend a write that may have been applied. The count would
-    /// miss the first copy, and a release that worked could be reported as a loss.
+    /// The store must never resend a write that may have been applied. The count would miss the
+    /// first copy, and a release that worked could be reported as a loss.
     pub fn counted<'a>(
         applied: usize,
         sent: impl Iterator<Item = (&'a LockKey, &'a str)> + Clone,

@@ -1,6 +1,6 @@
 //! Conformance tests for fencelock backends, and tools to test code that uses locks.
 //!
-//! **Warning:** This crate is for tests only. It reports failures by panicking.
+//! This crate is for tests only. It reports failures by panicking.
 //!
 //! # Test a backend
 //!

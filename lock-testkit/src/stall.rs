@@ -35,7 +35,7 @@ const STORE_TICK: Duration = Duration::from_millis(250);
 
 /// Runs `work`, and returns its output and the longest delay of a timer meanwhile.
 ///
-/// **Warning:** The time in which `work` blocks its thread counts as a stall.
+/// The time in which `work` blocks its thread counts as a stall.
 ///
 /// # Cancel safety
 ///
@@ -131,8 +131,7 @@ pub fn measure_blocking<T: Send>(
 /// proves nothing: the test fails as inconclusive in [strict mode](crate#strict-mode), and is
 /// marked as [skipped](skip()) otherwise.
 ///
-/// **Warning:** Use it only for missed time limits. A stall never excuses a violation of mutual
-/// exclusion.
+/// Use it only for missed time limits. A stall never excuses a violation of mutual exclusion.
 ///
 /// # Panics
 ///

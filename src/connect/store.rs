@@ -87,8 +87,8 @@ impl Store {
     /// For operators: the backend of each URL, in the order of the URLs. A backend can list locks
     /// and force-release them.
     ///
-    /// **Warning:** To force-release a lock on a quorum, delete its entries on a majority of the
-    /// stores at the same time. If only one entry is missing, the holder recreates it.
+    /// To force-release a lock on a quorum, delete its entries on a majority of the stores at the
+    /// same time. If only one entry is missing, the holder recreates it.
     #[must_use]
     pub fn members(&self) -> Vec<Arc<dyn ForceRelease>> {
         let members = self.members.iter();

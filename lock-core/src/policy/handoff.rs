@@ -115,9 +115,9 @@ impl LocalHandoff {
     /// A [`shutdown`](crate::Locks::shutdown), the end of the runtime, and the drop of the last
     /// blocking `Locks` release a lingering lock.
     ///
-    /// **Warning:** `std::process::exit` does none of these, and a runtime or blocking `Locks` in a
-    /// `static` never ends. Call `shutdown` in these cases, or a lock that you have released may
-    /// stay busy until its ttl expires.
+    /// `std::process::exit` does none of these, and a runtime or blocking `Locks` in a `static`
+    /// never ends. Call `shutdown` in these cases, or a lock that you have released may stay busy
+    /// until its ttl expires.
     ///
     /// # Valid values
     ///

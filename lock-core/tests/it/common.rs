@@ -177,8 +177,7 @@ pub(crate) fn multi() -> Runtime {
 /// A runtime on one thread, in virtual time of its own: its clock moves only while the test drives
 /// it.
 ///
-/// **Warning:** it skips to the next timer as soon as its tasks wait. So never let it wait for
-/// another thread.
+/// It skips to the next timer as soon as its tasks wait. So never let it wait for another thread.
 pub(crate) fn paused() -> Runtime {
     let builder = &mut Builder::new_current_thread();
     builder.enable_time().start_paused(true).build().unwrap()

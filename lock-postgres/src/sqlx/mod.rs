@@ -56,10 +56,12 @@ impl PostgresBackend {
     /// latency is in the range of seconds, this can delay renewals. [`connect`](Self::connect) has
     /// no such limit.
     ///
-    /// **Warning:** PgBouncer has one pool for each user and database. If the application exhausts
-    /// PgBouncer's pool, locks are lost. Behind PgBouncer, give the locks a user of their own.
+    /// PgBouncer has one pool for each user and database. If the application exhausts PgBouncer's
+    /// pool, locks are lost. Behind PgBouncer, give the locks a user of their own.
     ///
-    /// **Warning:** sqlx ignores `?schema=` in a URL. Call [`with_schema`](Self::with_schema).
+    /// **Warning:** sqlx ignores `?schema=` and `?recovery_pause=` in a URL, so the backend can use
+    /// another table or a shorter pause than your other processes. Call
+    /// [`with_schema`](Self::with_schema) and `with_recovery_pause`.
     ///
     /// # Errors
     ///

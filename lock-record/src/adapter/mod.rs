@@ -67,8 +67,7 @@ impl<S: RecordStore> RecordBackend<S> {
 
     /// Sets the *margin*: the tolerated clock skew between the store's servers. Default: 2 s.
     ///
-    /// **Warning:** if the clocks of the servers differ by more than the margin, a lock can have
-    /// two holders.
+    /// If the clocks of the servers differ by more than the margin, a lock can have two holders.
     #[must_use]
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);

@@ -153,9 +153,9 @@ macro_rules! public_builder {
             /// Grants that are made while a `WAIT` is in progress wait for it to finish and then
             /// share the next `WAIT`, so they take up to two round trips to the replicas.
             ///
-            /// **Warning:** Waiting for replicas makes it less likely that a failover loses a lock,
-            /// but not impossible. A replica that has not received the grant may be promoted, and
-            /// renewals do not wait for replicas.
+            /// Waiting for replicas makes it less likely that a failover loses a lock, but not
+            /// impossible. A replica that has not received the grant may be promoted, and renewals
+            /// do not wait for replicas.
             pub const fn with_replicas(mut self, least: u16) -> Self {
                 self.0.min_replicas = least;
                 self
@@ -191,9 +191,8 @@ macro_rules! public_builder {
             /// Native commands do not support elections, `keep_for`, shared locks or the recovery
             /// pause, and waiters are not served in FIFO order.
             ///
-            /// **Warning:** Do not use native commands and locks with fencing tokens on the same
-            /// key. A resource that checks tokens cannot distinguish a holder without a token from
-            /// a stale holder.
+            /// Do not use native commands and locks with fencing tokens on the same key. A resource
+            /// that checks tokens cannot distinguish a holder without a token from a stale holder.
             pub const fn with_native_commands(mut self) -> Self {
                 self.0.native = true;
                 self

@@ -24,7 +24,7 @@ pub(crate) fn is_out_of_time(start: Moment, budget: Duration) -> bool {
 /// Reports that the current case has reached the next of a fixed number of rounds. In strict mode,
 /// its time limit restarts.
 ///
-/// **Warning:** A loop that retries must not call this, or a case that hangs would never end.
+/// A loop that retries must not call this, or a case that hangs would never end.
 pub(crate) fn report_progress() {
     CURRENT.with_borrow(|progress| progress.0.notify_one());
 }

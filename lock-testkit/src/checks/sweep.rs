@@ -20,8 +20,8 @@ use std::task::Poll;
 ///
 /// The future need not be `Send`.
 ///
-/// **Warning:** Await the sweep in the test's own task. The other branches of `select!` or `join!`
-/// would wake the future too.
+/// Await the sweep in the test's own task. The other branches of `select!` or `join!` would wake
+/// the future too.
 ///
 /// ```
 /// use std::time::Duration;

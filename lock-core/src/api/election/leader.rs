@@ -15,8 +15,8 @@ impl Election {
     /// Returns the current leader, even if it uses another library. Takes at most one operation
     /// timeout.
     ///
-    /// **Warning:** The result can be stale when it arrives, and a dead leader is reported until
-    /// its ttl expires. Only a leader's own [`Term`](crate::Term) says that it may work.
+    /// The result can be stale when it arrives, and a dead leader is reported until its ttl
+    /// expires. Only a leader's own [`Term`](crate::Term) says that it may work.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};

@@ -47,8 +47,8 @@ impl Election {
     /// Any process with the same prefix can call this. The list also includes the candidates of the
     /// command `fencelock lead --listed`. It omits all other candidates, even if one of them leads.
     ///
-    /// **Warning:** The result can be stale. A candidate that stops leaves immediately, but a dead
-    /// one stays listed until its ttl expires. One that cannot reach the store is missing.
+    /// The result can be stale. A candidate that stops leaves immediately, but a dead one stays
+    /// listed until its ttl expires. One that cannot reach the store is missing.
     ///
     /// ```
     /// # use lock_core::{LockError, Locks};

@@ -21,8 +21,7 @@ impl Candidate {
 /// Tells whether a [`Candidate`] leads, and does not keep its candidacy alive. Created by
 /// [`Candidate::observer`], and cheap to clone.
 ///
-/// **Warning:** Do not use it for a readiness probe. A standby that is never ready blocks a rolling
-/// update.
+/// Do not use it for a readiness probe. A standby that is never ready blocks a rolling update.
 ///
 /// ```
 /// # use lock_core::Locks;
@@ -72,9 +71,9 @@ impl CandidateObserver {
     /// Each task can wait with its own observer. A clone continues from the last result of the
     /// original, and is then independent of it.
     ///
-    /// **Warning:** [`Term::run`](crate::Term::run) is safer for the leader's work. A task that you
-    /// stop after `Some(false)` runs a little longer than its term. If that task dies, the
-    /// candidate keeps leading.
+    /// [`Term::run`](crate::Term::run) is safer for the leader's work. A task that you stop after
+    /// `Some(false)` runs a little longer than its term. If that task dies, the candidate keeps
+    /// leading.
     ///
     /// # Cancel safety
     ///

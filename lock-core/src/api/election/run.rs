@@ -27,9 +27,9 @@ impl Election {
     /// A task that `lead` starts with `tokio::spawn` keeps running after the term ends. Spawn it on
     /// a `JoinSet` inside `lead`, which aborts its tasks when it is dropped.
     ///
-    /// **Warning:** A process can be paused between any two instructions, and write after its term
-    /// has ended. Send the [token](Term::token) of the term with each write, and make the resource
-    /// reject smaller ones.
+    /// A process can be paused between any two instructions, and write after its term has ended.
+    /// Send the [token](Term::token) of the term with each write, and make the resource reject
+    /// smaller ones.
     ///
     /// # Errors
     ///

@@ -83,8 +83,7 @@ pub trait Lock: Debug + Send + Sync {
 /// A distributed mutex, read-write lock or semaphore: a key on a backend, with options. Created by
 /// [`Locks::lock`](crate::Locks::lock), and cheap to clone.
 ///
-/// **Warning:** locks are not reentrant. A task that holds the lock and acquires it again waits for
-/// itself.
+/// Locks are not reentrant. A task that holds the lock and acquires it again waits for itself.
 #[derive(Debug, Clone)]
 #[doc(alias = "mutex")]
 pub struct DistributedLock {

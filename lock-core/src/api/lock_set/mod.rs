@@ -22,8 +22,8 @@ pub use guard::LockSetGuard;
 /// earlier ones and no later one. Because all callers use the same order, they cannot deadlock. A
 /// name that occurs twice counts once.
 ///
-/// **Warning:** Deadlocks are prevented only if a task acquires all its locks in one call. Do not
-/// acquire a set while you hold another lock.
+/// Deadlocks are prevented only if a task acquires all its locks in one call. Do not acquire a set
+/// while you hold another lock.
 ///
 /// Free locks are requested in batches: first one, then 10, then 100 at a time. If a batch takes
 /// between 3 ms and 100 ms, batches grow up to 1,000. So 1,000 locks take 4 to 12 batches, and the

@@ -60,8 +60,7 @@ pub trait ForceRelease: LockBackend {
     /// 3. The other holders keep their entries and their token. A greater token would make their
     ///    writes stale too. `each_holder::force_with_a_label_leaves_the_other_holders`
     ///
-    /// **Warning:** while others hold the lock, no fencing token stops the writes of a removed
-    /// holder.
+    /// While others hold the lock, no fencing token stops the writes of a removed holder.
     ///
     /// # Errors
     ///

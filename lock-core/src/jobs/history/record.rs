@@ -10,8 +10,8 @@
 //! Unlike a note, a record is replaced. So its owner is derived from its label, and any client can
 //! take it over or release it.
 //!
-//! **Warning:** A derived owner is safe only because nothing depends on a record. Never derive the
-//! owner of a real lock.
+//! A derived owner is safe only because nothing depends on a record. Never derive the owner of a
+//! real lock.
 
 use std::time::{Duration, UNIX_EPOCH};
 

@@ -17,7 +17,7 @@ impl OncePer {
     /// then waits up to 5 s for the success to be recorded, after which the write continues in the
     /// background. The body's error is logged with `{:#}`.
     ///
-    /// **Warning:** With most bodies, this call does not compile inside `tokio::spawn`.
+    /// With most bodies, this call does not compile inside `tokio::spawn`.
     ///
     /// ```
     /// # use std::time::Duration;
