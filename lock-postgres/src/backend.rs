@@ -46,9 +46,12 @@ use crate::{table, url};
 /// closes after 10 to 20 idle seconds.
 ///
 /// With sqlx and behind a pooler, each connection has one request in flight. The calls that wait
-/// for it share the next request, and a renewal waits for at most one other request. Each response
-/// must return a random number from its call. If it does not, the outcome is unknown, and the
-/// backend replaces the connection.
+/// for it share the next request, and a renewal waits for at most one other request.
+///
+/// Each row of a response must return a random number from its call. If a row belongs to another
+/// request, or a required row is missing, the outcome is unknown, and the backend replaces the
+/// connection. An error has no such number, so the backend trusts it, but never counts it as a
+/// grant or a renewal. `begin_checked` runs on your own connection, and trusts its reply.
 ///
 /// The backend replaces a closed or unresponsive connection. With several hosts, it switches to the
 /// one that accepts writes.

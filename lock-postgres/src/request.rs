@@ -5,7 +5,9 @@
 //! request carries a random number, its *nonce*, and each row of its reply must return it. A key or
 //! an owner would not be enough, because other requests have them too.
 //!
-//! An error from the server carries no nonce. It never counts as a grant, a renewal or a loss.
+//! Only rows can be verified, so only a foreign or missing row makes the outcome unknown. An error
+//! from the server carries no nonce, so the client takes another request's error for its own. An
+//! error never counts as a grant, a renewal or a loss.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::Arc;
