@@ -61,12 +61,6 @@ pub mod scheduled_jobs {}
 #[doc = include_str!("guide/timeouts.md")]
 pub mod timeouts {}
 
-/// See [`timeouts`], [`fairness`] and [`scheduled_jobs`].
-pub mod time {}
-
-/// See [`read_write_locks`].
-pub mod sharing {}
-
 #[doc = include_str!("guide/links.txt")]
 #[doc = include_str!("guide/loss.md")]
 pub mod loss {}
