@@ -3,6 +3,18 @@
 use super::Connector;
 use crate::STORES;
 
+/// The capabilities that the guide explains.
+const CAPABILITIES: [&str; 8] = [
+    "fencing",
+    "wakeups",
+    "order",
+    "shared",
+    "counted",
+    "hand_over",
+    "any_ttl",
+    "survives_restart",
+];
+
 /// The cells of the table's header and of its rows, without backticks.
 fn table() -> (Vec<String>, Vec<Vec<String>>) {
     let lines = include_str!("../guide/stores.md").lines();
@@ -30,7 +42,7 @@ fn the_table_has_a_row_for_each_store() {
 #[test]
 fn each_store_has_the_capabilities_of_its_row() {
     let (header, rows) = table();
-    assert!(header.len() > 3);
+    assert_eq!(header[3], "Lacks");
     for row in rows {
         assert_eq!(row.len(), header.len(), "{row:?}");
         let store = match Connector::new(&row[2]).connect_lazy() {
@@ -45,8 +57,9 @@ fn each_store_has_the_capabilities_of_its_row() {
             }
         };
         let declared = format!("{:?}", store.backend().capabilities());
-        for (capability, cell) in header.iter().zip(&row).skip(3) {
-            let expected = format!(" {capability}: {}", cell.starts_with("yes"));
+        let lacks: Vec<&str> = row[3].split(", ").collect();
+        for capability in CAPABILITIES {
+            let expected = format!(" {capability}: {}", !lacks.contains(&capability));
             assert!(
                 declared.contains(&expected),
                 "{row:?}:{expected}, {declared}"
