@@ -2,7 +2,7 @@
 //!
 //! 1. [How it works](crate::guide::how_it_works): lease, deadline, loss and fencing token.
 //! 2. [Which call to use](crate::guide::which_call): a closure, a guard, a job or an election.
-//! 3. [One whole service](crate::guide::service): locks, a leader and a daily job.
+//! 3. [One whole service](crate::guide::service): a tutorial with a test and two replicas.
 //! 4. [Production](crate::guide::production): a deployment checklist, and the graceful stop.
 //!
 //! The other pages are for looking things up. If something goes wrong, start with

@@ -255,7 +255,7 @@
 //!
 //! # A whole service
 //!
-//! [One whole service](crate::guide::service) explains this program and the five files after it.
+//! [One whole service](crate::guide::service) runs this program. The five files deploy it.
 //!
 #![doc = "```no_run"]
 #![doc = include_str!("../../examples/service.rs")]

@@ -50,6 +50,14 @@ fn the_readme_quotes_the_recipes_as_they_are_tested() {
 }
 
 #[test]
+fn the_tutorial_quotes_the_handler_of_the_service() {
+    let page = read("src/guide/service.md");
+    let (_, handler) = page.split_once("async fn pay(").unwrap();
+    let (handler, _) = handler.split_once("\n}\n").unwrap();
+    assert!(read("examples/service.rs").contains(handler));
+}
+
+#[test]
 fn the_first_programs_end_with_a_shutdown() {
     for file in [
         "README.md",

@@ -1,5 +1,5 @@
-//! Two processes of the example `service`, on files. The tests follow the table "Try it" of its
-//! page in the guide. Two more run it on a failing store in memory, in virtual time.
+//! Two processes of the example `service`, on files. The tests follow the steps of its tutorial in
+//! the guide. Two more run it on a failing store in memory, in virtual time.
 #![allow(clippy::disallowed_methods, reason = "real time")]
 
 #[allow(dead_code, unreachable_pub, reason = "the tests call its functions")]
