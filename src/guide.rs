@@ -30,6 +30,10 @@ pub mod service {}
 #[cfg_attr(not(doctest), doc = include_str!("guide/production.md"))]
 pub mod production {}
 
+// The module's own documentation follows the page, and shows the programs.
+#[doc = include_str!("guide/links.txt")]
+#[cfg_attr(doctest, doc = fixtures::page!("src/guide/recipes.md"))]
+#[cfg_attr(not(doctest), doc = include_str!("guide/recipes.md"))]
 pub mod recipes;
 
 #[doc = include_str!("guide/links.txt")]
