@@ -38,33 +38,10 @@
 //! | [`LossHandle`], [`Ticket`], [`Fence`] | waiting for a loss in another task, moving a lock to another process, and rejecting writes of an earlier holder |
 //! | [`LockBackend`], [`backend`] | the trait that a store implements, and the other types for authors of stores and of tools for operators |
 //!
-//! # Features
+//! [operations]: guide::operations
+//! [tls]: guide::stores#tls
 //!
-//! No feature is on by default. Features only add names, with one exception: with TLS, PostgreSQL
-//! and MySQL encrypt by default if the server offers it.
-//!
-//! | Feature | Adds |
-//! |---|---|
-//! | `redis`, `redis-cluster`, `redis-tls`, `redis-tls-ring` | `RedisBackend`, on redis-rs |
-//! | `fred`, `fred-cluster`, `fred-tls`, `fred-sentinel-auth` | `FredBackend`, for applications that use fred |
-//! | `postgres`, `postgres-deadpool`, `postgres-tls`, `postgres-tls-ring` | `PostgresBackend`, on tokio-postgres |
-//! | `postgres-sqlx-0_8`, `postgres-sqlx-0_9` | `PostgresBackend::from_sqlx`, for that version of sqlx. 0.9 needs Rust 1.94 |
-//! | `mysql`, `mysql-tls` | `MysqlBackend`, for MySQL and MariaDB |
-//! | `mongodb` | `MongodbBackend`, on the official driver, with TLS |
-//! | `etcd`, `etcd-tls` | `EtcdBackend`, on tonic. It needs no `protoc` |
-//! | `files` | `FileBackend`, for the processes of one machine, without a server |
-//! | `kubernetes` | `KubernetesBackend`, on Leases, with the application's client |
-//! | `kubernetes-client` | `kubernetes://` URLs, with kube |
-//! | `object-store` | `ObjectStoreBackend`, on the application's `ObjectStore` |
-//! | `s3`, `gcs`, `azure` | `s3://`, `gs://` and `az://` URLs |
-//! | `memory` | `MemoryBackend`, for tests and for a single process |
-//! | `tls` | TLS for all stores that are enabled, with the crypto provider ring. If your program uses rustls, see [TLS](guide::stores#tls) |
-//! | `macros` | the attribute `#[locked]` |
-//! | `calendar` | `once_per`: jobs that run once for each day, or another period of the calendar |
-//! | `blocking` | the same locks for threads without a runtime |
-//! | `mock` | `MockLockProvider`, `MockLock`, `MockLockBackend`, and guards without a store |
-//! | `test-util` | makes the system's time virtual too, in a paused tokio test |
-//! | `tracing`, `metrics` | [log events and metrics](guide::operations) |
+#![doc = include_str!("guide/features.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 // The locks are implemented in `lock-core`. Its documentation has a map of the code. Every name
