@@ -104,24 +104,17 @@ layers() {
     has ring
 }
 
-# The minimum Rust version is not lower than that of any dependency, except for those that only sqlx
-# 0.9 brings. clippy's `incompatible_msrv` checks our own code.
+# The minimum Rust version is not lower than that of any dependency. clippy's `incompatible_msrv`
+# checks our own code.
 rust_version() {
-    local ours newer features
+    local ours newer
     ours=$(query '[$ours[].rust_version // "none"] | unique | join(" ")')
     [[ $ours =~ ^[0-9]+\.[0-9]+(\.[0-9]+)?$ ]] || die "not one rust-version in the workspace but: $ours"
-    features=$(query '[$ours[] | .name as $name | .features | keys[] | select(endswith("sqlx-0_9") | not)
-        | "\($name)/\(.)"] | join(",")')
-    cargo tree --locked --workspace --target all --features "$features" --prefix none |
-        awk 'NF { print $1, $2 }' | sort -u >"$work/used"
-    grep -q '^sqlx v0\.8\.' "$work/used" || die 'the list of the dependencies lacks sqlx 0.8'
-    echo "$(wc -l <"$work/used") packages looked at"
     newer=$(query '
         def version: split("-")[0] | split(".") | map(tonumber) | . + [0, 0] | .[:3];
         [.packages[] | select(.rust_version and (.rust_version | version) > ($least | version))
-            | select("\(.name) v\(.version)" | IN($used | split("\n")[]))
             | "\(.name) \(.version) wants Rust \(.rust_version)"]
-        | if length == 0 then "none" else .[] end' --arg least "$ours" --rawfile used "$work/used")
+        | if length == 0 then "none" else .[] end' --arg least "$ours")
     [ "$newer" = none ] || die "we say Rust $ours, but: $newer"
     echo "Rust $ours is enough for all of them"
 }

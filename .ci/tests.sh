@@ -169,8 +169,6 @@ in_a_copy() {
     mkdir "$work/$1"
     tar -c --exclude=.git --exclude=target . | tar -x -C "$work/$1"
     cd "$work/$1" || return
-    # The rival in the benchmark would bring other versions of kube and k8s-openapi.
-    sed -i '/^kube-leader-election/d' lock-kubernetes/Cargo.toml
 }
 
 # Users do not get our Cargo.lock. This tests the stores that have a client library with the newest
@@ -178,9 +176,7 @@ in_a_copy() {
 updated_dependencies() {
     in_a_copy newest
     export CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow
-    sed -i -E 's/^(kube = \{ version = )"[^"]*"/\1"5"/; s/^(k8s-openapi = \{ version = )"[^"]*"/\1"*"/' Cargo.toml
     cargo update
-    cargo pkgid kube@5
     test_clients
 }
 

@@ -23,7 +23,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup default "$(sed -n 's/^rust-version = "\(.*\)"/\1/p' Cargo.toml)"
-      - run: cargo check --locked --package lock-cli --features fred,fencelock/blocking,fencelock/macros,fencelock/memory,fencelock/postgres-sqlx-0_8
+      - run: cargo check --locked --workspace --all-features
 
   systems:
     strategy:

@@ -50,6 +50,9 @@ jobs:
           # The rolling upgrade and the step `packages` compile programs of the last release.
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-node@v4
+        with:
+          node-version: 26
       - uses: taiki-e/install-action@nextest
       - uses: Swatinem/rust-cache@v2
         with:

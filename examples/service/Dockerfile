@@ -1,7 +1,7 @@
 # An image of the example `service`. Build it in the root of the repository:
 #
 #     docker build --file examples/service/Dockerfile --tag shop:1 .
-FROM rust:1-bookworm AS build
+FROM rust:1.100-bookworm AS build
 # The features of the store that LOCK_URL names, such as `postgres,tls` or `files`.
 ARG STORES=redis,tls
 WORKDIR /source

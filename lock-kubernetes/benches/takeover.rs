@@ -22,7 +22,7 @@ use futures_util::stream::{self, BoxStream, StreamExt as _};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::api::{Api, WatchEvent, WatchParams};
 use kube::config::Kubeconfig;
-use kube_leader_election::{LeaseLock, LeaseLockParams};
+use kube_lease_manager::LeaseManagerBuilder;
 use lock_core::{Locks, Moment};
 use lock_kubernetes::KubernetesBackend;
 use lock_testkit::server::{Directory, Process};
@@ -32,7 +32,7 @@ use tokio::time::{sleep, timeout};
 
 use server::ApiServer;
 
-const LIBRARIES: [&str; 3] = ["fencelock", "client-go", "kube-leader-election"];
+const LIBRARIES: [&str; 3] = ["fencelock", "client-go", "kube-lease-manager"];
 const TTL: Duration = Duration::from_secs(15);
 const ROUNDS: u32 = 5;
 const COUNTING: Duration = Duration::from_secs(60);
@@ -71,18 +71,14 @@ async fn campaign(library: &str, kubeconfig: &str) {
         locks.shutdown().await;
         return;
     }
-    let settings = LeaseLockParams {
-        holder_id: std::process::id().to_string(),
-        lease_name: "leader".to_owned(),
-        lease_ttl: TTL,
-    };
-    let lock = LeaseLock::new(client, &namespace, settings);
-    loop {
-        let _ = lock.try_acquire_or_renew().await;
-        if timeout(TTL / 3, terminate.recv()).await.is_ok() {
-            return drop(lock.step_down().await);
-        }
-    }
+    let builder = LeaseManagerBuilder::new(client, "leader")
+        .with_namespace(namespace)
+        .with_duration(TTL.as_secs());
+    let (changes, task) = builder.build().await.unwrap().watch().await;
+    terminate.recv().await;
+    // The task releases the Lease when its channel is closed.
+    drop(changes);
+    task.await.unwrap().unwrap();
 }
 
 async fn compare() {

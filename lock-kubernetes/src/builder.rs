@@ -18,8 +18,8 @@ use crate::store::Leases;
 /// is rejected. A missing file in the list `KUBECONFIG` is skipped, unless the backend has already
 /// used it.
 ///
-/// This builder needs fencelock's feature `kubernetes-client`, which depends on kube 4 and selects
-/// the `latest` Kubernetes version of k8s-openapi 0.28. If your application selects another
+/// This builder needs fencelock's feature `kubernetes-client`, which depends on kube 5 and selects
+/// the `latest` Kubernetes version of k8s-openapi 0.29. If your application selects another
 /// Kubernetes version in k8s-openapi, enable fencelock's feature `kubernetes` instead, and call
 /// [`KubernetesBackend::new`].
 ///

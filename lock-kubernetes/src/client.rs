@@ -164,6 +164,9 @@ impl Cluster {
 
     /// For a syntax error, reports only the position, because the parser's message quotes the file.
     fn unreadable(&self, error: &KubeconfigError) -> BackendError {
+        if matches!(error, KubeconfigError::ParseNoProxy(_)) {
+            return self.unusable("invalid NO_PROXY", error);
+        }
         let failure = self.unusable("cannot read the kubeconfig file", error);
         if let KubeconfigError::Parse(error) = error
             && let Some(position) = error.location()

@@ -1,5 +1,5 @@
-//! Decides whether to bypass the proxy for an API server, as kubectl does. The `kube` crate itself
-//! ignores `NO_PROXY`.
+//! Decides whether to bypass the proxy for an API server, as kubectl does. The `kube` crate applies
+//! `NO_PROXY` first, but it exempts neither loopback addresses nor the subdomains of a plain name.
 
 use std::net::IpAddr;
 
@@ -32,7 +32,7 @@ pub(crate) fn is_exempt(
         let matcher = Matcher::builder()
             .all("http://proxy")
             .no(entry.trim_start_matches('*'));
-        entry == "*" || matcher.build().intercept(server).is_none()
+        entry == "*" || matcher.build_lossy().intercept(server).is_none()
     };
     read("HTTPS_PROXY")
         .parse()

@@ -288,7 +288,7 @@ impl Store {
         let tokens = u64::from(tokens.clamp(1, MAX_TOKENS));
         let last_after = |newest: u64| newest.checked_add(tokens).filter(|last| *last < TOKENS_END);
         self.newest
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, last_after)
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, last_after)
             .map(|newest| {
                 let (first, last) = (newest.saturating_add(1), newest.saturating_add(tokens));
                 FencingRange::new(FencingToken::new(first), FencingToken::new(last))

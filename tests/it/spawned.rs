@@ -130,7 +130,7 @@ mod payment {
             let request = "POST /orders/7/payment HTTP/1.1\r\nHost: shop\r\n\r\n";
             client.write_all(request.as_bytes()).unwrap();
             after("charging order 7");
-            let client = Some(client).filter(|_| !disconnects);
+            let client = (!disconnects).then_some(client);
             if terminates {
                 terminate();
             }

@@ -37,10 +37,10 @@ fn samples(page: &str) -> BTreeSet<&str> {
 #[tokio::test(start_paused = true)]
 async fn both_versions_export_each_metric_of_the_guide_with_the_same_values() {
     let _alone = ONE_AT_A_TIME.lock().await;
-    let older = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
-    let newer = metrics_exporter_prometheus_0_19::PrometheusBuilder::new().build_recorder();
-    let _older = metrics::set_default_local_recorder(&older);
-    let _newer = metrics_0_25::set_default_local_recorder(&newer);
+    let older = metrics_exporter_prometheus_0_18::PrometheusBuilder::new().build_recorder();
+    let newer = metrics_exporter_prometheus::PrometheusBuilder::new().build_recorder();
+    let _older = metrics_0_24::set_default_local_recorder(&older);
+    let _newer = metrics::set_default_local_recorder(&newer);
     cause_each_metric().await;
 
     let page = newer.handle().render();

@@ -519,6 +519,7 @@ impl LockGuard {
     /// # drop(guard);
     /// # Ok(()) }
     /// ```
+    #[allow(clippy::result_large_err, reason = "the error contains the guard")]
     pub async fn into_ticket(self) -> Result<Ticket, (Self, LockError)> {
         match Self::hand_over(&self.lease).await {
             Ok(ticket) => Ok(ticket),

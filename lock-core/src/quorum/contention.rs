@@ -51,7 +51,7 @@ impl Contention {
         if let Some(Bucket { grants_left, .. }) = self.bucket(key) {
             let one_less = |left: u8| left.checked_sub(1);
             // An error means that the counter is zero already.
-            let _ = grants_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
+            let _ = grants_left.try_update(Ordering::Relaxed, Ordering::Relaxed, one_less);
         }
     }
 

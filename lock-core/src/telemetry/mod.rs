@@ -29,7 +29,7 @@
 macro_rules! metric {
     ($kind:ident($($key:tt)*).$update:ident($value:expr)) => {{
         metrics::$kind!($($key)*).$update($value);
-        metrics_0_25::$kind!($($key)*).$update($value);
+        metrics_0_24::$kind!($($key)*).$update($value);
     }};
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 
 /// The version that wrote the files with the compiler's own messages. Other versions have other
 /// messages.
-const COMPILER: &str = "rustc 1.95.";
+const COMPILER: &str = "rustc 1.100.";
 
 #[test]
 fn each_misuse_has_a_message_with_advice() {

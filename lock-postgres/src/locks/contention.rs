@@ -42,7 +42,7 @@ impl Contention {
     pub(super) fn note_grant(&self, key: &LockKey) {
         if let Some(counter) = self.counter(key) {
             // The error means that the counter is 0 already.
-            let _ = counter.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |grants| {
+            let _ = counter.try_update(Ordering::Relaxed, Ordering::Relaxed, |grants| {
                 grants.checked_sub(1)
             });
         }

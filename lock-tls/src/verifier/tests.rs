@@ -13,6 +13,7 @@ use super::*;
 use crate::{Connector, Settings, UrlFiles};
 
 /// Connects to `localhost`. The server presents `certificate`, and signs with `key`.
+#[allow(deprecated, reason = "ring has no post-quantum algorithms")]
 async fn handshake(client: ClientConfig, certificate: &str, key: &str) -> io::Result<()> {
     let provider = Arc::new(ring::default_provider());
     let key = PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap();

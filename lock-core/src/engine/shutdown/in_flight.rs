@@ -75,7 +75,7 @@ impl InFlight {
         let close_if_idle = |state| (state < CALL).then_some(state | CLOSED);
         while self
             .state
-            .fetch_update(SeqCst, SeqCst, close_if_idle)
+            .try_update(SeqCst, SeqCst, close_if_idle)
             .is_err()
         {
             self.idle().await;
@@ -109,7 +109,8 @@ impl<C: AsRef<InFlight>> Call<C> {
         // The counter of calls in flight was incremented even if a shutdown has begun. So always
         // create the `Call` guard: during a shutdown it is dropped here, which decrements the
         // counter again.
-        Some(Self(counter)).filter(|_| before & CLOSED == 0)
+        let call = Self(counter);
+        (before & CLOSED == 0).then_some(call)
     }
 
     /// Counts a call as in flight, and then runs `remove`, which must take a lease out of the timer

@@ -317,6 +317,7 @@ impl Repeater {
     }
 
     /// Waits for the lock until the window closes, or until `stop`.
+    #[allow(clippy::result_large_err, reason = "a `Run` is larger than its error")]
     async fn take(
         &self,
         window: &StartWindow,

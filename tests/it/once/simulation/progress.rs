@@ -68,7 +68,7 @@ impl Service {
         let count = replicas.len();
         let mut replace = |index: usize| std::mem::replace(&mut replicas[index], self.start(index));
         let mut runner = self.runner.subscribe();
-        for run in 0_u32.. {
+        for run in 0..=u32::MAX {
             runner.changed().await.unwrap();
             let index = *runner.borrow();
             sleep(self.world.below(2000) * crate::LATENCY).await;

@@ -51,6 +51,7 @@ pub fn showing(
 }
 
 /// Names its crypto provider, because another crate of the build may enable a second one.
+#[allow(deprecated, reason = "ring has no post-quantum algorithms")]
 fn tls_builder(authority: &str) -> ConfigBuilder<ClientConfig, WantsClientCert> {
     ClientConfig::builder_with_provider(ring::default_provider().into())
         .with_safe_default_protocol_versions()

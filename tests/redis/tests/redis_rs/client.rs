@@ -19,6 +19,7 @@ pub fn external(url: &str) -> Backend {
 }
 
 /// A program that uses TLS must choose a crypto provider once.
+#[allow(deprecated, reason = "ring has no post-quantum algorithms")]
 pub fn choose_provider() {
     static CHOSEN: std::sync::Once = std::sync::Once::new();
     CHOSEN.call_once(|| {
