@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use fencelock::{JobHandle, LockError, Locks, Per};
 use tokio::sync::Mutex;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The state of a service.
 #[derive(Debug, Default)]

@@ -6,7 +6,7 @@ use fencelock::{LockError, LockGuard, Locks};
 
 /// The code under test. It works for ten minutes.
 pub async fn import(locks: &Locks) -> Result<(), LockError> {
-    let work = async |_: &LockGuard| tokio::time::sleep(Duration::from_secs(600)).await;
+    let work = async |_: &LockGuard| tokio::time::sleep(Duration::from_mins(10)).await;
     locks.lock("import").try_run(work).await
 }
 

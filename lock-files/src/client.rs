@@ -28,7 +28,7 @@ const PAUSES: (Duration, Duration) = (Duration::from_millis(1), Duration::from_m
 
 /// An entry that lasts longer than this is synced to disk before the call returns. A power failure
 /// kills all holders, so only locks that are kept for a period need to survive it.
-const DURABLE_FROM: Duration = Duration::from_secs(10 * 60);
+const DURABLE_FROM: Duration = Duration::from_mins(10);
 
 /// The state that the clones of a backend share.
 pub(crate) struct Client {

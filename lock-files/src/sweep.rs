@@ -16,10 +16,10 @@ use crate::pipes::{self, Receiver};
 
 /// How long a file stays after its last write. The file has the last fencing token, so tokens also
 /// grow if the wall clock is set back by less than this.
-const KEPT_FOR: Duration = Duration::from_secs(15 * 60);
+const KEPT_FOR: Duration = Duration::from_mins(15);
 
 /// The time between two sweeps of a directory, by any of its clients.
-const INTERVAL: Duration = Duration::from_secs(5 * 60);
+const INTERVAL: Duration = Duration::from_mins(5);
 
 /// How often one client checks the marker.
 const LOOK_INTERVAL: Duration = Duration::from_secs(60);

@@ -34,7 +34,7 @@ pub(crate) const TABLE: &str = concat!(
 pub(crate) const MIGRATION: &str = include_str!("sql/migration.sql");
 
 /// The longest delay between two searches for old rows.
-pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_secs(60 * 60);
+pub(crate) const CLEANING_INTERVAL: Duration = Duration::from_hours(1);
 
 /// The time limit for creating or migrating the table: a login, and half a minute of waiting.
 pub(crate) const CHANGE_TIMEOUT: Duration = Duration::from_secs(45);

@@ -152,7 +152,7 @@ pub fn fail_unless_stalled(stall: Duration, tolerated: Duration, failure: impl D
 mod tests {
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3600);
+    const HOUR: Duration = Duration::from_hours(1);
 
     #[tokio::test(start_paused = true)]
     async fn waiting_is_no_stall() {

@@ -9,7 +9,7 @@ use crate::cases::steps::{BOUND, BRIEF, HOLD, hold};
 /// Returns the time since the Unix epoch.
 pub type WallClock = fn() -> Duration;
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn right() -> Duration {
     UNIX_EPOCH.elapsed().unwrap_or_default()

@@ -45,7 +45,7 @@ use crate::types::name::LockName;
 /// impl LockProvider for LimitedReports {
 ///     fn create_lock(&self, mut spec: LockSpec) -> Arc<dyn Lock> {
 ///         if spec.name().starts_with("report:") {
-///             let limit = Duration::from_secs(600);
+///             let limit = Duration::from_mins(10);
 ///             spec = spec.with_renewal(RenewalPolicy::default().hold_at_most(limit));
 ///         }
 ///         self.0.create_lock(spec)

@@ -9,7 +9,7 @@ use super::{GuardPolicy, LocalHandoff, RenewalPolicy, RetryPolicy};
 pub const MIN_TTL: Duration = Duration::from_millis(10);
 
 /// The longest ttl.
-pub const MAX_TTL: Duration = Duration::from_secs(24 * 60 * 60);
+pub const MAX_TTL: Duration = Duration::from_hours(24);
 
 /// The default ttl, and therefore the default recovery pause.
 pub(crate) const DEFAULT_TTL: Duration = Duration::from_secs(30);

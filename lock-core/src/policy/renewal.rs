@@ -22,7 +22,7 @@ const MAX_PER_TTL: u32 = 100;
 /// // Renewed three times per ttl, for an hour at most, and only while the holder calls
 /// // `checkpoint()` at least once a minute.
 /// let policy = RenewalPolicy::default()
-///     .hold_at_most(Duration::from_secs(3600))
+///     .hold_at_most(Duration::from_hours(1))
 ///     .while_progressing(Duration::from_secs(60));
 /// assert_ne!(policy, RenewalPolicy::never());
 /// ```

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 
 /// How long a token is used after its source has last returned it. object_store fetches the next
 /// one four or five minutes before a token expires.
-const GRACE: Duration = Duration::from_secs(3 * 60);
+const GRACE: Duration = Duration::from_mins(3);
 
 /// How long a request that has a usable token waits for a newer one.
 const PATIENCE: Duration = Duration::from_millis(100);

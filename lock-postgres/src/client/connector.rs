@@ -32,7 +32,7 @@ use crate::url::{Mode, PasswordFile, Settings};
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// The default of the client, which is too long for firewalls between client and server.
-const CLIENT_KEEPALIVE: Duration = Duration::from_secs(2 * 60 * 60);
+const CLIENT_KEEPALIVE: Duration = Duration::from_hours(2);
 
 /// A connection that receives nothing for this long counts as lost, unless the URL says otherwise.
 /// A server that is merely slow still acknowledges packets, but a congested network may need

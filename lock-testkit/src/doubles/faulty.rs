@@ -24,7 +24,7 @@ pub(crate) use wakeups::{Subscribers, Subscription};
 
 /// How long [`Faulty::next_call`] waits: longer than any ttl. In a paused test, this is virtual
 /// time.
-const PATIENCE: Duration = Duration::from_secs(48 * 3600);
+const PATIENCE: Duration = Duration::from_hours(48);
 
 /// A backend that forwards each call to another one, except where an [`Effect`] says otherwise.
 ///

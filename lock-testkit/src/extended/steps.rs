@@ -14,7 +14,7 @@ use crate::cases::steps::{HOLD, owner};
 pub(super) const OWNERS: usize = 5;
 
 /// Much longer than a sequence.
-const TTL: Duration = Duration::from_secs(600);
+const TTL: Duration = Duration::from_mins(10);
 
 /// An even owner uses the first client.
 #[derive(Debug, Clone, Copy)]

@@ -201,7 +201,7 @@ impl LockSetGuard {
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
     /// let guard = locks.all(["report:sales", "report:stock"]).try_acquire().await?;
     /// guard.run(write_report()).await?;
-    /// guard.keep_for(Duration::from_secs(60 * 60)).await?;
+    /// guard.keep_for(Duration::from_hours(1)).await?;
     /// # Ok(()) }
     /// ```
     pub fn keep_for(

@@ -19,7 +19,7 @@ const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 
 /// With this delay, 100 broken handshakes take a day. MySQL blocks a host after that many.
-const LONGEST_PAUSE_FOR_TLS: Duration = Duration::from_secs(15 * 60);
+const LONGEST_PAUSE_FOR_TLS: Duration = Duration::from_mins(15);
 
 /// Applies a backoff to the logins of a client that has never logged in. Clones share their state,
 /// so keep one for all connections of a backend.

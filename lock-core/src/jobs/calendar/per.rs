@@ -17,7 +17,7 @@ use crate::types::error::LockError;
 /// ```
 /// # use lock_core::{LockError, Per};
 /// assert_eq!("15m".parse::<Per>()?, Per::Minutes15);
-/// assert_eq!(Per::try_from(std::time::Duration::from_secs(6 * 3600))?, Per::Hours6);
+/// assert_eq!(Per::try_from(std::time::Duration::from_hours(6))?, Per::Hours6);
 /// # Ok::<(), LockError>(())
 /// ```
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]

@@ -13,7 +13,7 @@ use crate::runtime::clock::{self, Moment};
 use crate::runtime::duration::divide;
 use crate::types::error::LockError;
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 /// One calendar period, such as a specific day. It prints as `day 2027-03-28`.
 ///

@@ -36,7 +36,7 @@ impl OncePer {
     /// # use lock_core::{Locks, Per};
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: Locks) {
-    /// const HOUR: Duration = Duration::from_secs(3600);
+    /// const HOUR: Duration = Duration::from_hours(1);
     /// let daily = |name: &str| locks.lock(name).once_per(Per::Day);
     /// // At 03:00, and not after 05:00.
     /// let backup = daily("backup").with_offset(3 * HOUR).with_latest_start(5 * HOUR);

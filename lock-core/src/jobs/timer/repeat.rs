@@ -26,7 +26,7 @@ impl OncePer {
     /// # #[fixtures::example(memory)]
     /// # async fn main(locks: Locks) -> Result<(), LockError> {
     /// # let stop = tokio::time::sleep(Duration::from_secs(1));
-    /// let three_hours = Duration::from_secs(3 * 3600);
+    /// let three_hours = Duration::from_hours(3);
     /// let nightly = locks.lock("backup").once_per(Per::Day).with_offset(three_hours);
     /// nightly.repeat(stop, async |guard| backup(guard.period().name()).await).await?;
     /// locks.shutdown().await;
@@ -85,7 +85,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_clock_that_is_set_is_noticed_within_ten_seconds() {
-        const DAY: Duration = Duration::from_secs(24 * 3600);
+        const DAY: Duration = Duration::from_hours(24);
         let (locks, periods) = (Locks::from_arc(Arc::new(NoStore)), RefCell::new(Vec::new()));
         let job = locks.lock("job").once_per(Per::Day);
         timer::sleep(job.period().unwrap().remaining() + DAY / 2).await;

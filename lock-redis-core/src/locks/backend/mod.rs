@@ -34,7 +34,7 @@ use reads::Reads;
 use reporters::Reporters;
 
 /// How long a fencing counter outlives its lock by default.
-const COUNTER_LIFETIME: Duration = Duration::from_secs(15 * 60);
+const COUNTER_LIFETIME: Duration = Duration::from_mins(15);
 
 /// The maximum counter lifetime, 100 years. Servers reject an expiry that overflows their clock.
 const MAX_COUNTER_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
