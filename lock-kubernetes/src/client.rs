@@ -66,7 +66,10 @@ impl Cluster {
             ..KubeConfigOptions::default()
         };
         let config = Handle::current().block_on(Config::from_custom_kubeconfig(file, &options));
-        config.map_err(|error| self.unusable("cannot use the kubeconfig file", &error))
+        config.map_err(|error| match error {
+            KubeconfigError::ParseNoProxy(_) => self.unusable("invalid NO_PROXY", &error),
+            _ => self.unusable("cannot use the kubeconfig file", &error),
+        })
     }
 
     /// kube reads the kubeconfig files, and the files that they name, without a size limit. So this
@@ -164,9 +167,6 @@ impl Cluster {
 
     /// For a syntax error, reports only the position, because the parser's message quotes the file.
     fn unreadable(&self, error: &KubeconfigError) -> BackendError {
-        if matches!(error, KubeconfigError::ParseNoProxy(_)) {
-            return self.unusable("invalid NO_PROXY", error);
-        }
         let failure = self.unusable("cannot read the kubeconfig file", error);
         if let KubeconfigError::Parse(error) = error
             && let Some(position) = error.location()

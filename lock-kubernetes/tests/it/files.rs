@@ -69,3 +69,33 @@ async fn the_kubeconfig_file_may_be_a_pipe() {
     thread::spawn(move || fs::write(pipe, config));
     KubernetesBackend::builder(url).connect().await.unwrap();
 }
+
+/// The test reruns itself in a child process, to set `NO_PROXY`.
+#[tokio::test]
+async fn an_invalid_no_proxy_is_named_as_the_cause() {
+    const CONFIG: &str = "FENCELOCK_TEST_KUBECONFIG";
+    if let Ok(file) = std::env::var(CONFIG) {
+        let builder = KubernetesBackend::builder(format!("kubernetes://?kubeconfig={file}"));
+        let error = builder.connect().await.unwrap_err();
+        return assert!(error.to_string().contains("invalid NO_PROXY"), "{error}");
+    }
+    let directory = Directory::new();
+    let port = Port::free();
+    let address = format!("http://127.0.0.1:{}", port.number());
+    let config = json!({
+        "current-context": "c",
+        "clusters": [{"name": "c", "cluster": {"server": address, "proxy-url": address}}],
+        "users": [{"name": "c", "user": {}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "c"}}],
+    });
+    let file = directory.path().join("config");
+    fs::write(&file, config.to_string()).unwrap();
+    let output = Command::new(std::env::current_exe().unwrap())
+        .arg("an_invalid_no_proxy_is_named_as_the_cause")
+        .env(CONFIG, file)
+        .env("NO_PROXY", "api.test,")
+        .output()
+        .unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(text.contains(" 1 passed"), "{text}");
+}
