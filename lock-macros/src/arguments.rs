@@ -12,8 +12,7 @@ use crate::duration;
 use crate::template::Template;
 
 /// The limits of `lock-core`. A test checks that they are the same.
-const TTL_BOUNDS: (Duration, Duration) =
-    (Duration::from_millis(10), Duration::from_hours(24));
+const TTL_BOUNDS: (Duration, Duration) = (Duration::from_millis(10), Duration::from_hours(24));
 
 const OPTIONS: &str = "ttl, wait, renew, shared, permits, every, once_per, any_result, metric_label, on_busy, locks, guard or crate";
 
