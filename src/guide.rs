@@ -9,6 +9,11 @@
 //! [Troubleshooting](crate::guide::troubleshooting). To run the guide's examples, enable the
 //! feature `memory`.
 
+#![allow(
+    rustdoc::redundant_explicit_links,
+    reason = "the pages need their link definitions outside rustdoc too"
+)]
+
 // A page links to the files of the others. `links.txt` defines the same labels first, as paths
 // of rustdoc, and the first definition of a label counts.
 
