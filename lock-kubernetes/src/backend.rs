@@ -25,6 +25,7 @@ use crate::store::Leases;
 /// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
 /// # let mut config = kube::Config::try_from(file)?;
 /// # config.proxy_url = None;
+/// # lock_tls::ensure_default_provider()?;
 /// # let client = kube::Client::try_from(config)?;
 /// let backend = KubernetesBackend::new("shop", client, |client, request| async move {
 ///     client.send(request.map(Into::into)).await
@@ -116,6 +117,7 @@ impl KubernetesBackend {
     /// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
     /// # let mut config = kube::Config::try_from(file)?;
     /// # config.proxy_url = None;
+    /// # lock_tls::ensure_default_provider()?;
     /// # let client = kube::Client::try_from(config)?;
     /// let leases = KubernetesBackend::new("shop", client, |client, request| async move {
     ///     client.send(request.map(Into::into)).await
