@@ -1,4 +1,4 @@
-//! The S3 client of an application, on a bucket in memory and in virtual time.
+//! The client of an application, on a bucket in memory and in virtual time.
 
 use std::collections::HashMap;
 use std::io;
@@ -10,6 +10,7 @@ use lock_core::backend::Moment;
 use lock_core::{LockError, Locks};
 use lock_object_store::ObjectStoreBackend;
 use object_store::aws::AmazonS3Builder;
+use object_store::azure::MicrosoftAzureBuilder;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
 };
@@ -59,6 +60,18 @@ impl Link {
             .with_http_connector(self.clone());
         let backend = ObjectStoreBackend::open(Arc::new(client.build().unwrap()), "locks").await;
         *self.counts.lock().unwrap() = (0, 0);
+        Locks::new(backend.unwrap())
+    }
+
+    /// Locks on Azure's client. Unlike that of S3, it does not retry a write after status 409.
+    async fn azure_locks(&self) -> Locks {
+        let client = MicrosoftAzureBuilder::new()
+            .with_endpoint("http://127.0.0.1:1".to_owned())
+            .with_account("dummy")
+            .with_skip_signature(true)
+            .with_container_name("locks")
+            .with_http_connector(self.clone());
+        let backend = ObjectStoreBackend::open(Arc::new(client.build().unwrap()), "locks").await;
         Locks::new(backend.unwrap())
     }
 }
@@ -243,7 +256,7 @@ async fn a_write_protected_object_is_not_a_lost_race() {
         (412, "LeaseIdMissing", true),
     ] {
         let link = Link::default();
-        let lock = link.locks().await.lock("k");
+        let lock = link.azure_locks().await.lock("k");
         *link.error_code.lock().unwrap() = Some(code);
         *link.statuses.lock().unwrap() = vec![status; 1000];
         let error = lock.try_acquire().await.unwrap_err();
