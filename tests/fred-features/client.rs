@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use fred::prelude::{Config, Error, ServerConfig};
+use fred::rustls::crypto::ring;
 use fred::rustls::pki_types::CertificateDer;
 use fred::rustls::pki_types::pem::PemObject;
 use fred::rustls::{ClientConfig, RootCertStore};
@@ -13,12 +14,16 @@ use lock_core::{LockBackend, LockKey, Locks};
 use lock_fred::FredBackend;
 use lock_testkit::server::{Authority, RedisCluster, RedisOptions, RedisSentinel};
 
+#[allow(deprecated, reason = "ring has no post-quantum algorithms")]
 fn with_tls(server: ServerConfig, authority: Option<&Authority>) -> Config {
     let tls = authority.map(|authority| {
         let certificate = CertificateDer::from_pem_slice(authority.certificate().as_bytes());
         let mut roots = RootCertStore::empty();
         roots.add(certificate.unwrap()).unwrap();
-        let config = ClientConfig::builder().with_root_certificates(roots);
+        let config = ClientConfig::builder_with_provider(ring::default_provider().into())
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
         TlsConnector::from(config.with_no_client_auth()).into()
     });
     Config {
