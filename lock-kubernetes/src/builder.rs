@@ -22,8 +22,6 @@ use crate::store::Leases;
 /// the `latest` Kubernetes version of k8s-openapi 0.29. If your application selects another
 /// Kubernetes version in k8s-openapi, enable fencelock's feature `kubernetes` instead, and call
 /// [`KubernetesBackend::new`].
-///
-/// If Cargo fails to select a version for `smallvec`, run `cargo update smallvec`.
 #[derive(Debug, Clone)]
 #[must_use = "call connect"]
 pub struct KubernetesBackendBuilder {
