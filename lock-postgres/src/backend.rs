@@ -45,8 +45,15 @@ use crate::{table, url};
 /// after 5 to 10 idle seconds, except for one session that is reserved for renewals, which it
 /// closes after 10 to 20 idle seconds.
 ///
-/// With sqlx and behind a pooler, each connection has one request in flight. The calls that wait
-/// for it share the next request, and a renewal waits for at most one other request.
+/// With sqlx and behind a pooler, each connection has one request in flight, and a renewal waits
+/// for at most one other request. Up to 128 calls share the next request, or fewer if commits are
+/// slow, and each has a transaction of its own. That needs `DO` blocks, `PREPARE` and `EXECUTE`. If
+/// the pooler or the database rejects them, calls are sent one by one, which is slow at a high
+/// latency.
+///
+/// tokio-postgres logs these shared requests at the level `debug`, with the target
+/// `tokio_postgres::simple_query`. They contain the owners of locks, with which a reader of the log
+/// could release the locks.
 ///
 /// Each row of a response must return a random number from its call. If a row belongs to another
 /// request, or a required row is missing, the outcome is unknown, and the backend replaces the
@@ -143,8 +150,9 @@ impl PostgresBackend {
     /// The statement raises an error (SQLSTATE 22P02) if the lock is not held with this token. If
     /// the check passes, the next holder waits until the transaction ends. At isolation levels
     /// above `READ COMMITTED`, run the check first in the transaction. If another statement runs
-    /// first, the check reads that statement's older database snapshot, so it can pass after a
-    /// release, and in a rare race even after the next grant.
+    /// first, the check reads that statement's older database snapshot. It then normally fails with
+    /// SQLSTATE 40001 if another holder has acquired the lock, but it can pass after a release, and
+    /// in a rare race even after the next grant.
     ///
     /// Behind a pooler without prepared statements, send the parameters with their types, `BYTEA`
     /// and `INT8`.
@@ -292,8 +300,32 @@ impl PostgresBackend {
     /// the old primary. The default is 30 s, and zero turns the pause off. `?recovery_pause=` in a
     /// URL does the same, unless sqlx or your own code parses that URL.
     ///
-    /// Choose at least your longest ttl, and the same length in all processes. The
-    /// [guide](crate::guide#the-recovery-pause) says what the pause covers.
+    /// Choose at least your longest ttl, and the same length in all processes.
+    ///
+    /// Clients record their use of a server in a *marker*, a row of the lock table. That costs one
+    /// request for each new connection, and one a minute while a process attempts or holds locks.
+    /// If the standby's marker is more than three minutes old, new locks wait for only 2 s. In that
+    /// time, a holder whose connection has closed reconnects and starts the full pause.
+    ///
+    /// # What the pause does not cover
+    ///
+    /// The page "Guarantees" (`fencelock::guide::guarantees`) lists the cases that no pause covers.
+    /// On PostgreSQL, a lock can also have a second holder in these cases, until the first one's
+    /// next renewal or its deadline:
+    ///
+    /// - A pooler or a proxy keeps a client's connection open through the failover. That client
+    ///   notices the promotion up to a minute later. New connections notice it immediately.
+    /// - The standby's marker is old, and no holder reaches the new primary within the 2 s. For
+    ///   example, the old primary is unreachable and has not closed its connections.
+    /// - The standby has no marker, and a new process asks before a holder has reconnected. The
+    ///   marker is missing if the table is unlogged, or if the standby has not received the first
+    ///   use in 35 days.
+    /// - Two standbys of the same primary are promoted one after the other, and get the same
+    ///   timeline.
+    /// - The server denies the marker or one of the functions `pg_current_wal_lsn`,
+    ///   `pg_walfile_name`, `pg_control_system` and `pg_control_checkpoint`, which all users may
+    ///   call by default. Locks work, and the process warns once. Amazon Aurora denies these
+    ///   functions unless `wal_level` is `logical`.
     #[must_use]
     pub fn with_recovery_pause(mut self, length: Duration) -> Self {
         let connections = Arc::clone(&self.store.database.connections);
