@@ -37,8 +37,15 @@ use crate::locks::{Store, longest};
 /// A backend has one connection, to the first member that responds. It switches to another member
 /// when the current member is down, is unresponsive or has no leader, and logs in again when its
 /// login token has expired. The timeout of a login is 5 s at first, and grows each time a login
-/// times out. Attempts fail if the hosts of the URL belong to
-/// [several clusters](crate::guide#urls).
+/// times out.
+///
+/// Attempts fail while the backend reaches [several clusters](crate::guide#urls), but it still
+/// renews and releases its locks. If its own cluster stops responding, it moves to the other one,
+/// as it must after a restore.
+///
+/// To detect a second cluster, the backend connects to each host that `etcdctl member list` does
+/// not show, such as a proxy. If such a host does not respond, `connect` or a lazy backend's first
+/// attempt waits half a second for it, and the backend checks it again every few seconds.
 ///
 /// `etcd grpc-proxy` sends the keep-alives of etcd leases only twice a second. So if the client
 /// connects through that proxy, a renewal or an attempt can take 0.5 s longer, and a contended lock
