@@ -26,10 +26,13 @@ macro_rules! public_backend {
         ///
         /// # Connections
         ///
-        /// A backend has one connection for each runtime that uses it, and one for its renewals. In
-        /// a cluster it connects to each node separately, so an unresponsive node delays only its
-        /// own locks. The default timeouts work at a round-trip time of 400 ms, even with Sentinel,
-        /// a cluster or TLS.
+        /// A backend has one connection for attempts and releases, one from the first renewal on,
+        /// and one while a task waits for a lock. Each further tokio runtime adds its own, and so
+        /// does `with_replicas`. Behind Sentinel, there is also one connection to each sentinel.
+        ///
+        /// In a cluster, these numbers apply to each primary, so an unresponsive node delays only
+        /// its own locks. The default timeouts work at a round-trip time of 400 ms, even with
+        /// Sentinel, a cluster or TLS.
         ///
         /// The backend replaces a broken or unresponsive connection. It tries the addresses of a
         /// host name in order, and uses the last known addresses if a DNS lookup fails or is slow.
@@ -300,7 +303,7 @@ macro_rules! public_backend {
             /// Without this option, `connect` fails if the server reports a `maxmemory` and a
             /// policy other than `noeviction`. Attempts fail with a transient error until the
             /// policy is corrected. Held locks can still be renewed, handed over and released, and
-            /// a running job can record its success.
+            /// a running job can record its success. Other jobs and candidates wait.
             ///
             /// This method is for a backend that connects on first use. Otherwise, call
             #[doc = concat!("[`", stringify!($Builder), "::allow_eviction`] before you connect.")]
