@@ -177,7 +177,7 @@ impl MysqlBackend {
 ///
 /// A URL that was written for another MySQL client library is accepted too. Its settings for pools,
 /// timeouts and character sets are ignored. Each of its TLS settings is either applied, or rejected
-/// with an error that names the setting.
+/// with an error that names the setting. If a URL has several, the strictest one applies.
 ///
 /// MariaDB's login plugin `ed25519` works. The plugin `mysql_clear_password` needs a Unix socket,
 /// or an `ssl-mode` that requires TLS.

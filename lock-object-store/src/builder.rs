@@ -25,6 +25,9 @@ use crate::store::Objects;
 /// have no effect, so certificates are always checked. For a keyless login to GCS
 /// (`external_account`), set `GOOGLE_BEARER_TOKEN`.
 ///
+/// With S3 Object Lock, set `AWS_CHECKSUM_ALGORITHM=sha256`. If a bucket policy demands encryption,
+/// set `AWS_SERVER_SIDE_ENCRYPTION` to `AES256` or `aws:kms`.
+///
 /// An option in the URL overrides its variable. Connecting fails if a variable clearly selects
 /// another account, bucket or endpoint than the URL, such as a connection string for another
 /// account.
