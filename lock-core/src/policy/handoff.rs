@@ -95,7 +95,7 @@ impl LocalHandoff {
     /// lock that was free is released immediately, and so is a shared lock. No lock lingers on a
     /// store that grants one fencing token at a time, as PostgreSQL does. The same applies to a
     /// store that does not work on [any runtime](crate::backend::Capabilities::any_runtime), such
-    /// as a Redis connection that your application has created.
+    /// as a backend on your own `kube::Client` or `ObjectStore`.
     ///
     /// The next `acquire` with the same ttl and label takes the lingering lock if its own limits
     /// allow a hand-off, and so does a `try_acquire` that has this option. For any other caller of
