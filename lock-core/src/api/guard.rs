@@ -277,6 +277,19 @@ impl LockGuard {
     /// - [`LockError::NoRuntime`] outside a tokio runtime. The lock is then released in the
     ///   background, as by a drop.
     ///
+    /// # Losses that go unnoticed
+    ///
+    /// If the lock is lost after its last renewal, only the release can reveal that. The closure
+    /// calls, jobs and elections rely on it too. It does not report the loss in these cases:
+    ///
+    /// - The release fails, or its response arrives after the deadline.
+    /// - The release may have been sent twice, so that a missing entry does not prove a loss.
+    /// - The lock is handed off to another task of the process, without a request to the store.
+    /// - On MySQL and MongoDB, the release is batched with other writes, and the response does not
+    ///   say which of them were applied. The client reads the record to find out, but others may
+    ///   have overwritten it by then. It then logs `cannot confirm the release`, once as a warning
+    ///   and later at level `info`. Contention alone can cause that message.
+    ///
     /// # Cancel safety
     ///
     /// If the future is dropped, the release continues in the background.

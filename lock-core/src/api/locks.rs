@@ -50,6 +50,19 @@ const JOB_POLL_LIMIT: Duration = Duration::from_millis(500);
 /// locks.run("invoice:7", async |_guard| println!("charging the card")).await?;
 /// # Ok(()) }
 /// ```
+///
+/// A `Locks` can live in a `static`, and serve several tokio runtimes.
+///
+/// # Forks and snapshots
+///
+/// A child that was forked without `exec` must create its own runtime, backend and `Locks`. Calls
+/// on the parent's `Locks` fail with [`LockError::Invalid`]. The child must neither use nor drop
+/// its parent's runtimes and guards, which share the parent's sockets. Call
+/// [`install_global`](Self::install_global) only after the fork, because the child cannot replace
+/// an inherited instance.
+///
+/// Do not resume a snapshot of a process or machine twice. Both copies would act as the same
+/// holder.
 #[derive(Debug, Clone)]
 pub struct Locks {
     pub(super) context: Arc<Context>,

@@ -5,7 +5,9 @@
 //!
 //! `MockLockProvider` replaces a [`LockProvider`](crate::LockProvider), and `MockLock` a single
 //! lock: see [`guard_now`] and [`lose`]. `MockLockBackend` replaces the store behind [`Locks`], to
-//! return exact responses. Here it rejects the credentials:
+//! return exact responses. It needs expectations for `capabilities` and `wakeups`, and for
+//! `inspect` if it has no queue and your code acquires one lock in a loop. Here it rejects the
+//! credentials:
 //!
 //! ```
 //! # extern crate lock_core as fencelock;

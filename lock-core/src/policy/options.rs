@@ -179,7 +179,8 @@ impl LockOptions {
 
     /// Whether the key is logged at level `info` when the lock is lost, and in the reports of a
     /// recurring job, a candidate or an outage. Default: `false`, because keys can be personal
-    /// data. They then appear only at the levels `debug` and `trace`.
+    /// data. They then appear only at the levels `debug` and `trace`. In a logged error, `<key>`,
+    /// `<id>` or `<hidden>` replaces a key or an owner.
     #[must_use]
     pub const fn with_key_in_logs(mut self, allowed: bool) -> Self {
         self.names_key = allowed;

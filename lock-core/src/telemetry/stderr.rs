@@ -4,7 +4,8 @@
 //! wait times out, no caller waits again until the thread has written all queued lines.
 //!
 //! A thread that has left a line in the queue waits once more when it ends. That delays the end of
-//! its runtime and, where the system runs such destructors, its exit from the program.
+//! its runtime and, where the system runs such destructors, its exit from the program. A call of
+//! `process::exit` on another thread loses the queued lines.
 
 use std::collections::VecDeque;
 use std::io::{self, Write as _};

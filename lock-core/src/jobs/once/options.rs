@@ -115,6 +115,19 @@ impl OncePer {
     /// machine. So it is in the past while the job is overdue. That includes a new job that is
     /// deployed after its [latest start](Self::with_latest_start). With
     /// [`any_result`](Self::any_result), a period is done even if its run has failed.
+    ///
+    /// The label `outcome` is the error of the acquisition, or one of these values:
+    ///
+    /// | Outcome | Meaning |
+    /// |---|---|
+    /// | `done` | the run has succeeded |
+    /// | `skipped` | the period was already done |
+    /// | `failed` | the body has failed. A spawned job also counts a panic |
+    /// | `lost` | the lock was lost. A spawned job also counts a shutdown |
+    /// | `cancelled` | the call was dropped, or the body has seen the stop signal |
+    /// | `too_many_starts` | the period has no [starts](Self::with_max_starts) left |
+    /// | `unrecorded` | the store failed after a success |
+    /// | `no_result` | an earlier run has left no result, as after a crash |
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
         self.metric_label = Some(name);
         self

@@ -84,6 +84,19 @@ pub enum BackendErrorCause {
     Eviction,
     /// The server may have lost locks in a restart or a failover, and grants no new one for a
     /// while. [`BackendError::pause_left`] returns how long.
+    ///
+    /// The page "Guarantees" of the guide explains the pause and its marker. On Redis, the pause
+    /// can also be missed in these rare cases:
+    ///
+    /// - The marker is lost, and no holder reports its locks within 2 s. With redis-rs, a holder
+    ///   over RESP2 may report only at its next renewal. Each prefix has a marker of its own, so a
+    ///   holder that uses thousands of prefixes may report too late as well.
+    /// - In a cluster, a migration of slots has left a primary without a marker, which lasts about
+    ///   a minute.
+    ///
+    /// A marker that arrives from another server can cause a pause without a fault: on a cluster
+    /// node that gets slots within 30 s of its start, and if you restore a fresh dump into a
+    /// promoted PostgreSQL.
     RecoveryPause,
 }
 
