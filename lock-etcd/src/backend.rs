@@ -76,6 +76,9 @@ use crate::locks::{Store, longest};
 ///
 /// - etcd revokes at most 1,000 leases a second. So freeing a dead holder's locks takes at least
 ///   one more second per 1,000 locks.
+/// - A job of `once_per` has room for the records of six periods. The record of a period of up to
+///   12 hours expires only with its lease. So if etcd elects a new leader in each of six such
+///   periods in a row, the job fails with `LockError::Invalid` until a record has expired.
 /// - If the database is full, holders lose their locks when etcd elects a new leader. Before etcd
 ///   3.4.20 and 3.5.7 they lose them even without an election. In neither case does a lock get two
 ///   holders at the same time.

@@ -8,7 +8,8 @@
 //! A transaction cannot parse a value, but it can check how a value begins. So a holder's value
 //! begins with `limit` and `owner`. `limit` is the maximum number of holders, including this
 //! holder. [`Value`] explains the other fields: `first=0` means that the first fencing token is 64
-//! times the revision of this write, and `queued=true` may follow. A waiter has this value:
+//! times the revision of this write, and `queued=true` and `until=SECONDS` may follow. A waiter has
+//! this value:
 //!
 //! ```text
 //! fencelock waiter=9151314442816847872 limit=1 barrier=false
@@ -40,6 +41,8 @@ pub(crate) struct Value {
     pub(crate) is_fixed: bool,
     /// Whether the grant found waiters in the queue, and respected their order.
     pub(crate) is_queued: bool,
+    /// When an entry without a holder should expire, in Unix time: see `locks::kept`.
+    pub(crate) until: Option<u64>,
 }
 
 impl Value {
@@ -55,7 +58,9 @@ impl Value {
         let beginning = Self::beginning_with_owner(self.limit, &self.owner);
         let (ttl, term, fixed) = (self.ttl, self.term, self.is_fixed);
         let (tokens, first) = (self.tokens, self.first);
-        let end = if self.is_queued { " queued=true" } else { "" };
+        let queued = if self.is_queued { " queued=true" } else { "" };
+        let until = self.until.map(|until| format!(" until={until}"));
+        let end = format!("{queued}{}", until.unwrap_or_default());
         format!("{beginning}ttl={ttl} term={term} tokens={tokens} first={first} fixed={fixed}{end}")
             .into()
     }
@@ -74,6 +79,7 @@ impl Value {
             first: field(line, "first=")?,
             is_fixed: field(line, "fixed=")?,
             is_queued: field(line, "queued=").unwrap_or(false),
+            until: field(line, "until="),
         })
     }
 

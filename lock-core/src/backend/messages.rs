@@ -308,6 +308,9 @@ pub struct RenewRequest<'a> {
     /// several servers stops waiting for an unresponsive server before that time, and returns the
     /// responses of the others.
     pub patience: Option<Duration>,
+    /// Whether no guard relies on the entry, which only keeps work from running again. That is the
+    /// case after [`LockGuard::keep_for`](crate::LockGuard::keep_for), and for the record of a job.
+    pub is_final: bool,
 }
 
 impl<'a> RenewRequest<'a> {
@@ -320,6 +323,7 @@ impl<'a> RenewRequest<'a> {
             ttl,
             how,
             patience: None,
+            is_final: false,
         }
     }
 

@@ -160,13 +160,17 @@ impl<B: BlockingBackend> LockBackend for Threaded<B> {
     ) -> Vec<Result<Ownership, BackendError>> {
         let owned = renewals.iter().map(|one| {
             let (key, owner) = (one.key.clone(), one.owner.clone());
-            (key, owner, one.ttl, one.how, one.patience)
+            (key, owner, one.ttl, one.how, one.patience, one.is_final)
         });
         let owned: Vec<_> = owned.collect();
         let renew = move |backend: &B| {
-            let all = owned.iter().map(|(key, owner, ttl, how, patience)| {
-                RenewRequest::new(key, owner, *ttl, *how).with_patience(*patience)
-            });
+            let all = owned
+                .iter()
+                .map(|(key, owner, ttl, how, patience, is_final)| {
+                    let mut request = RenewRequest::new(key, owner, *ttl, *how);
+                    request.is_final = *is_final;
+                    request.with_patience(*patience)
+                });
             backend.renew(&all.collect::<Vec<_>>())
         };
         match self.call(renew).await {

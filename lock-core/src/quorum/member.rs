@@ -66,6 +66,7 @@ pub(super) struct Renewal {
     pub(super) ttl: Duration,
     pub(super) how: Renew,
     pub(super) patience: Option<Duration>,
+    pub(super) is_final: bool,
 }
 
 /// An attempt that may create an entry. If its owner has been released by the time the attempt
@@ -141,8 +142,14 @@ impl Drop for Release {
 
 impl Renewal {
     pub(super) fn request(&self) -> RenewRequest<'_> {
-        RenewRequest::new(self.owner.key(), self.owner.owner(), self.ttl, self.how)
-            .with_patience(self.patience)
+        RenewRequest {
+            key: self.owner.key(),
+            owner: self.owner.owner(),
+            ttl: self.ttl,
+            how: self.how,
+            patience: self.patience,
+            is_final: self.is_final,
+        }
     }
 }
 

@@ -47,6 +47,7 @@ impl Quorum {
             ttl: request.ttl,
             how: request.how,
             patience: request.patience,
+            is_final: request.is_final,
         });
         let mut batch = Batch {
             renewals: renewals.collect(),

@@ -91,6 +91,7 @@ impl Repair {
                     ttl,
                     how: Renew::AtLeast,
                     patience: None,
+                    is_final: false,
                 };
                 member.renew(Arc::new([renewal])).await;
             }

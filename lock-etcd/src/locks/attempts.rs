@@ -51,24 +51,31 @@ impl Store {
             self.client.connect().await?;
         }
         let start = Moment::now();
+        let read = || async {
+            if has_queue {
+                let reach = match kept {
+                    Some(_) => self
+                        .waiters
+                        .position(ticket.waiter.id)
+                        .map_or(Reach::All, Position::reach),
+                    None => Reach::Last,
+                };
+                self.look(request.key, (ticket.waiter, waits), reach, claim.as_ref())
+                    .await
+            } else {
+                self.snapshot(request.key, None, None).await
+            }
+        };
+        let mut snapshot = read().await?;
+        if self.delete_overdue(&snapshot).await? {
+            snapshot = read().await?;
+        }
         let Snapshot {
             directory,
             entries,
             term,
             claim,
-        } = if has_queue {
-            let reach = match kept {
-                Some(_) => self
-                    .waiters
-                    .position(ticket.waiter.id)
-                    .map_or(Reach::All, Position::reach),
-                None => Reach::Last,
-            };
-            self.look(request.key, (ticket.waiter, waits), reach, claim.as_ref())
-                .await?
-        } else {
-            self.snapshot(request.key, None, None).await?
-        };
+        } = snapshot;
         let waits = waits && directory.has_queue();
         if kept.is_none() {
             ticket.claim = claim;
@@ -209,6 +216,7 @@ fn new_value(request: &AcquireRequest<'_>, limit: u32, other: Option<&Value>) ->
         first: other.map_or(0, |other| other.first),
         is_fixed: false,
         is_queued: false,
+        until: None,
     }
 }
 

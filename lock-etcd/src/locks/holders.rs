@@ -9,6 +9,7 @@ use lock_core::backend::force::{HolderDetails, LockDetails, WaiterDetails};
 use lock_core::backend::{BackendError, Busy, LockKey};
 
 use super::Store;
+use super::kept::omit_overdue;
 use crate::entry::{Entries, Entry};
 use crate::layout::Reach;
 
@@ -20,7 +21,8 @@ const LEAST_REMAINING: Duration = Duration::from_millis(500);
 
 impl Store {
     pub(crate) async fn inspect(&self, lock: &LockKey) -> Result<Option<Holder>, BackendError> {
-        let (entries, _) = self.read(&self.folder.directory(lock)).await?;
+        let (mut entries, term) = self.read(&self.folder.directory(lock)).await?;
+        omit_overdue(&mut entries, term);
         entries.check()?;
         self.longest(&entries).await
     }
@@ -31,7 +33,9 @@ impl Store {
 
     /// The ages are unknown, because etcd does not record when a key was written.
     pub(crate) async fn details(&self, lock: &LockKey) -> Result<LockDetails, BackendError> {
-        let entries = self.snapshot(lock, Some(Reach::All), None).await?.entries;
+        let snapshot = self.snapshot(lock, Some(Reach::All), None).await?;
+        let mut entries = snapshot.entries;
+        omit_overdue(&mut entries, snapshot.term);
         entries.check()?;
         let (waiters, mut seen) = (entries.waiters.iter(), HashSet::new());
         let waiters = waiters

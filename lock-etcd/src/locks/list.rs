@@ -9,6 +9,7 @@ use lock_core::backend::{BackendError, LockKey};
 
 use super::Store;
 use super::holders::AT_ONCE;
+use super::kept::omit_overdue;
 use crate::client::messages::{KeyValue, Range};
 use crate::client::{Effect, Keys};
 use crate::entry::Entries;
@@ -72,12 +73,14 @@ impl Store {
         let mut locks = BTreeMap::new();
         loop {
             let found = self.client.call(page.clone(), Effect::None).await?;
+            let term = found.term();
             for stored in found.kvs {
                 page.key = [stored.key.as_slice(), &[0]].concat();
                 let Some(lock) = self.folder.lock_of(&stored.key) else {
                     continue;
                 };
-                let entries = Entries::decode(&self.folder.directory(&lock), vec![stored]);
+                let mut entries = Entries::decode(&self.folder.directory(&lock), vec![stored]);
+                omit_overdue(&mut entries, term);
                 for entry in entries.all {
                     let name = lock.as_str().to_owned();
                     // The keys of one lock are adjacent.

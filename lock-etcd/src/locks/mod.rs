@@ -3,6 +3,7 @@
 mod attempts;
 mod force;
 mod holders;
+mod kept;
 mod leases;
 mod list;
 mod move_limiter;

@@ -21,7 +21,7 @@ use lock_core::backend::{BackendError, Moment, Ownership, Renew, RenewRequest};
 use tokio::time::sleep;
 
 use super::leases::seconds;
-use super::{Outcome, Store, all};
+use super::{Outcome, Store, all, kept};
 use crate::client::messages::{KeyValue, Txn};
 use crate::client::{Effect, Keys};
 use crate::entry::{Entries, Value};
@@ -198,6 +198,7 @@ impl Store {
     ) -> Result<Option<Entries>, BackendError> {
         let (key, mut ttl) = (Keys::one(&stored.key), new_ttl(renewal, &value));
         value.is_fixed = true;
+        value.until = kept::end_of(renewal);
         let mark = key.put(value.encode(), None);
         let mark = self.change(directory, [stored.is_unchanged()], [mark], Effect::None);
         let marked = match mark.await? {

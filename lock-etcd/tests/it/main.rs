@@ -13,6 +13,7 @@ mod condition;
 mod conformance;
 mod etcdctl;
 mod hosts;
+mod kept;
 mod keys;
 mod late_copies;
 mod latency;

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::support::*;
 
 #[tokio::test]
-async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused() {
+async fn a_new_leader_restarts_a_lease_and_a_member_without_one_is_refused() {
     need_etcd!();
     let cluster = EtcdCluster::start();
     let mut clients = Vec::new();
@@ -29,8 +29,8 @@ async fn a_new_leader_begins_a_period_again_and_a_member_without_one_is_refused(
     let leader = cluster.leader();
     cluster.cut_off(Some(leader));
     let client = &clients[(leader + 1) % 3];
-    eventually("the period begins again", async || {
-        // The end of the period must move. etcd may not respond to reads for seconds after an
+    eventually("the lease begins again", async || {
+        // The end of the lease must move. etcd may not respond to reads for seconds after an
         // election.
         let beyond_old_end = earlier + 2 * SECOND - start.elapsed();
         let holder = timeout(SECOND, client.inspect(&key)).await;

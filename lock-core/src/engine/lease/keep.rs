@@ -112,6 +112,7 @@ impl Lease {
             // may have used up the normal retry period while it waited for a renewal to finish.
             give_up: last_try.later(Moment::now().after(self.options.op_timeout())),
             for_holder: false,
+            is_final: true,
             is_merged: false,
         };
         self.send_update(update).await?;

@@ -46,6 +46,8 @@ pub(super) struct Update {
     /// lease has already ended when the change is requested: in `keep_for`, and when the entry of a
     /// dropped guard is shortened.
     pub(super) for_holder: bool,
+    /// Whether `keep_for` sends this update.
+    pub(super) is_final: bool,
     /// Whether this request is sent in the next batch of automatic renewals, instead of in a
     /// backend call of its own.
     pub(super) is_merged: bool,
@@ -150,6 +152,7 @@ impl Lease {
             timeout,
             give_up: Moment::now().after(timeout),
             for_holder: true,
+            is_final: false,
             is_merged: self.store().capabilities.merged_renewals && shares_renewal_runtime,
         };
         let call = boxed(async move {
@@ -191,6 +194,7 @@ impl Lease {
                     timeout,
                     give_up: Moment::now().after(timeout),
                     for_holder: false,
+                    is_final: false,
                     is_merged: false,
                 };
                 // Ignore a failure to shorten the entry. The only consequence is that the lock
@@ -243,7 +247,9 @@ impl Lease {
         let now = Moment::now();
         let sent = self.start_update(update, now)?;
         let budget = Budget::since(now, update.timeout.min(update.give_up.left(&now)));
-        let outcome = self.store().renew_one(self.request(&sent), budget).await;
+        let mut request = self.request(&sent);
+        request.is_final = update.is_final;
+        let outcome = self.store().renew_one(request, budget).await;
         self.finish_update(update, sent, outcome, Moment::now())
     }
 

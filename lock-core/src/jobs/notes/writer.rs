@@ -247,7 +247,8 @@ impl NoteWriter {
         let Some(owner) = &self.owner else {
             return Ok(false);
         };
-        let request = RenewRequest::new(&self.note.key, owner, time, Renew::Exactly);
+        let mut request = RenewRequest::new(&self.note.key, owner, time, Renew::Exactly);
+        request.is_final = true;
         let outcome = self.note.store().renew_one(request, self.budget()).await;
         self.is_granted = outcome.into_result(self.job.key())? == Ownership::Held;
         if !self.is_granted {
