@@ -93,26 +93,35 @@ impl OncePer {
         self.unless_done(guard, period, retry.is_some(), end).await
     }
 
-    /// Reads all notes while holding the lock, with retries until `end`. Only this read is
-    /// authoritative, because only the holder of the lock records a success.
-    pub(crate) async fn unless_done(
+    /// Reads all notes, with retries until `end`.
+    pub(crate) async fn find_note_until(
+        &self,
+        period: &Period,
+        waits: bool,
+        end: Deadline,
+    ) -> Result<Found, LockError> {
+        let mut rejections = RejectionTimer::default();
+        let left = || end.left(&Moment::now());
+        loop {
+            match self.lock.find_note(USED_UP, period, waits, left()).await {
+                Ok(found) => return Ok(found),
+                Err(error) => rejections.wait_for_retry(error, left()).await?,
+            }
+        }
+    }
+
+    /// Reads all notes while holding the lock. Only this read is authoritative, because a run
+    /// records its success before it releases the lock.
+    async fn unless_done(
         &self,
         guard: LockGuard,
         period: &Period,
         waits: bool,
         end: Deadline,
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
-        let mut rejections = RejectionTimer::default();
-        let left = || end.left(&Moment::now());
-        let found = loop {
-            match guard
-                .run(self.lock.find_note(USED_UP, period, waits, left()))
-                .await?
-            {
-                Ok(found) => break found,
-                Err(error) => rejections.wait_for_retry(error, left()).await?,
-            }
-        };
+        let found = guard
+            .run(self.find_note_until(period, waits, end))
+            .await??;
         match found {
             Found::Noted => {
                 let _ = guard.release().await;

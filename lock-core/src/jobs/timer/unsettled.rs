@@ -15,9 +15,6 @@ use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{Found, JobState, USED_UP};
 use crate::jobs::once::OncePer;
-use crate::jobs::run::meter::Meter;
-use crate::jobs::run::success::Success;
-use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::types::error::LockError;
 
@@ -26,12 +23,19 @@ pub(super) type Drained = Option<Call<Arc<InFlight>>>;
 
 #[derive(Default)]
 pub(super) struct Unsettled {
-    /// Periods whose body succeeded in this process, but whose note could not be written.
-    successes: Vec<(Period, Drained)>,
+    successes: Vec<LateSuccess>,
     /// Periods whose window has closed. Another machine may have run the job, or may still be
     /// running it. The error is from this process's last attempt to start the job.
     unknown: Vec<(Period, Option<LockError>)>,
     pub(super) due: DueTime,
+}
+
+/// A period whose body succeeded in this process, but whose note could not be written.
+struct LateSuccess {
+    period: Period,
+    /// Keeps the progress of a write that has failed or was dropped.
+    note: Option<NoteWriter>,
+    _drained: Drained,
 }
 
 impl Unsettled {
@@ -41,7 +45,11 @@ impl Unsettled {
 
     pub(super) fn add_success(&mut self, job: &OncePer, period: Period, drained: Drained) {
         job.lock.store().unrecorded_jobs.fetch_add(1, SeqCst);
-        self.successes.push((period, drained));
+        self.successes.push(LateSuccess {
+            period,
+            note: None,
+            _drained: drained,
+        });
         self.forget_old(job);
     }
 
@@ -50,7 +58,7 @@ impl Unsettled {
         self.forget_old(job);
     }
 
-    /// Writes the missing notes, with this `wait` for the lock, and logs the periods that are given
+    /// Writes the missing notes, with retries for up to `wait`, and logs the periods that are given
     /// up. It may be dropped and called again.
     pub(super) async fn settle(&mut self, job: &OncePer, wait: Duration) {
         self.forget_old(job);
@@ -76,8 +84,8 @@ impl Unsettled {
     }
 
     pub(super) async fn record_successes(&mut self, job: &OncePer, wait: Duration) {
-        while let Some((period, _)) = self.successes.last()
-            && record(job, period, wait).await.is_some()
+        while let Some(success) = self.successes.last_mut()
+            && success.record(job, wait).await.is_some()
         {
             self.successes.pop();
             job.lock.store().unrecorded_jobs.fetch_sub(1, SeqCst);
@@ -88,7 +96,7 @@ impl Unsettled {
         let is_old = |period: &mut Period| period.time_to_remember().is_zero();
         let count = self
             .successes
-            .extract_if(.., |it| is_old(&mut it.0))
+            .extract_if(.., |it| is_old(&mut it.period))
             .count();
         job.lock.store().unrecorded_jobs.fetch_sub(count, SeqCst);
         for (period, error) in self.unknown.extract_if(.., |it| is_old(&mut it.0)) {
@@ -97,29 +105,27 @@ impl Unsettled {
     }
 }
 
-/// Acquires the lock again, and writes the note of `period` unless it has one. The key that was
-/// free for the run may have another note by now. Returns `None` after any failure.
-async fn record(job: &OncePer, period: &Period, wait: Duration) -> Option<()> {
-    let guard = job.lock.clone().with_wait(wait).acquire().await.ok()?;
-    let end = Moment::now().after(wait);
-    let Some((guard, key)) = job.unless_done(guard, period, true, end).await.ok()? else {
-        return Some(());
-    };
-    let lease = guard.lease();
-    let success = Success {
-        run: job.run_info(period.clone()),
-        note: Some(NoteWriter::new(&job.lock, key, JobState::Done, period).ok()?),
-        meter: Meter::new(None),
-        running: None,
-        lock: lease.close_for_later().ok()?,
-        _work: None,
-    };
-    let task = lease
-        .spawner()
-        .runtime()
-        .spawn(boxed(lease.spawner().task(success)));
-    let mut failures = task.await.ok()?;
-    // No work has run under this lock, and the first failure was reported.
-    failures.loss = None;
-    failures.unrecorded.take().is_none().then_some(())
+impl LateSuccess {
+    /// Writes the note unless the period has one, with retries for up to `wait`. Returns `None`
+    /// after any failure.
+    ///
+    /// This does not take the job's lock. A recovery pause would delay that lock, and another
+    /// machine could then get it first, and repeat the run.
+    async fn record(&mut self, job: &OncePer, wait: Duration) -> Option<()> {
+        let period = &self.period;
+        let end = Moment::now().after(wait);
+        let note = match &mut self.note {
+            Some(note) => note,
+            // The key that was free for the run may have another note by now.
+            None => match job.find_note_until(period, true, end).await.ok()? {
+                Found::Noted => return Some(()),
+                Found::NoRoom => return None,
+                Found::Room(key) => {
+                    let note = NoteWriter::new(&job.lock, key, JobState::Done, period);
+                    self.note.insert(note.ok()?)
+                }
+            },
+        };
+        note.write(end).await.ok()
+    }
 }
