@@ -34,10 +34,10 @@ pub(crate) const MIN_DELAY: Duration = Duration::from_millis(1);
 ///
 /// After a restart or a failover, a store may grant no new lock for
 /// [a while](crate::backend::BackendErrorCause::RecoveryPause). A waiter sleeps until that pause
-/// ends. The pause uses up no retry, and does not count towards the default time limit.
+/// ends. The pause does not count towards the default time limit.
 ///
-/// A limit from [`give_up_after`](Self::give_up_after) still applies, and so does a single attempt.
-/// But every caller sleeps through a pause that ends within 2 s.
+/// A limit from [`give_up_after`](Self::give_up_after) or [`max_retries`](Self::max_retries) still
+/// applies, and so does a single attempt. But every caller sleeps through a pause of up to 2 s.
 ///
 /// # If the store rejects the client
 ///

@@ -63,11 +63,7 @@ impl Acquirer<'_> {
         start: &Moment,
         latency: Duration,
     ) -> Option<Duration> {
-        let retry = self.options.retry();
-        if retry.is_counted() && self.context.store.pauses.are_too_many_since(start) {
-            return None;
-        }
-        let limit = retry.wait_limit().unwrap_or(Duration::MAX);
+        let limit = self.options.retry().wait_limit().unwrap_or(Duration::MAX);
         let overdue = start
             .elapsed()
             .saturating_sub(latency)
@@ -121,7 +117,7 @@ impl Acquirer<'_> {
 /// Whether a caller that is `overdue` beyond its time limit still sleeps through a pause that ends
 /// in `left`. The total exceeds [`BRIEF`] by half, because one brief wait can follow another: the
 /// members of a quorum end theirs at different times, and Redis rounds its uptime.
-fn is_brief(left: Duration, overdue: Duration) -> bool {
+pub(super) fn is_brief(left: Duration, overdue: Duration) -> bool {
     left <= BRIEF && overdue.saturating_add(left) <= BRIEF.saturating_add(divide(BRIEF, 2))
 }
 

@@ -12,6 +12,7 @@ use super::Acquirer;
 use super::attempt::FailedAttempt;
 use super::claim::{Claimant, MAX_CLAIMANT_PAUSE};
 use super::pause::{Situation, WakeReason};
+use super::recovery::is_brief;
 use super::sleep::Sleeper;
 use crate::backend::WaitKind;
 use crate::engine::client::{RejectionTimer, RequestPermit, StoreClient, needs_permit};
@@ -128,7 +129,7 @@ impl<'a> RetryLoop<'a> {
                 QueueCheck::Promoted(head) => return Ok(head),
                 QueueCheck::CheckAgainIn(pause) => pause,
             };
-            if retry.is_counted() && !self.waits_for_recovery() {
+            if retry.is_counted() && !self.is_in_brief_pause() {
                 // The retry policy limits the number of attempts, but only the queue head sends
                 // attempts. So that the limit also applies to the waiters behind the head, count
                 // one busy attempt each time a retry delay passes.
@@ -155,10 +156,28 @@ impl<'a> RetryLoop<'a> {
         }
     }
 
-    /// Whether the store's recovery pause keeps a queued waiter from using up its retries.
-    fn waits_for_recovery(&self) -> bool {
-        let pauses = &self.store().pauses;
-        pauses.is_paused() && !pauses.are_too_many_since(&self.start)
+    /// Whether the store is in a recovery pause that is too brief to use up a retry.
+    fn is_in_brief_pause(&self) -> bool {
+        let left = self.store().pauses.left();
+        left.is_some_and(|left| is_brief(left, self.start.elapsed()))
+    }
+
+    /// Returns how long the queue head sleeps for a recovery pause that ends in `left`, or `None`
+    /// if it gives up. The paused attempt took `latency`.
+    fn delay_during_pause(&mut self, left: Duration, latency: Duration) -> Option<Duration> {
+        let delay = self
+            .acquirer
+            .delay_during_pause(left, &self.start, latency)?;
+        let waited = self.start.elapsed().saturating_sub(latency);
+        if !self.acquirer.options.retry().is_counted() || is_brief(left, waited) {
+            return Some(delay);
+        }
+        let until_retry = self.next_retry()?.saturating_sub(self.start.elapsed());
+        // The attempt at the end of the pause uses up no retry, because the pause may have grown.
+        if until_retry <= delay {
+            self.next_retry = None;
+        }
+        Some(delay.min(until_retry))
     }
 
     /// Returns the error for a waiter that gives up before it has become the queue head.
@@ -201,9 +220,9 @@ impl<'a> RetryLoop<'a> {
         };
         head.publish(failure.clone());
         if let Some(left) = failure.pause_left() {
-            // A recovery pause is no outage, and uses up no retry.
+            // A recovery pause is no outage.
             self.outage.answered();
-            let Some(delay) = self.acquirer.delay_during_pause(left, &self.start, latency) else {
+            let Some(delay) = self.delay_during_pause(left, latency) else {
                 let failure = boxed(self.acquirer.busy_or(failure)).await;
                 return Err(self.give_up(failure));
             };

@@ -72,17 +72,11 @@ impl Pauses {
         }
     }
 
-    /// Whether the store is paused, or its pause has only just ended.
-    pub(crate) fn is_paused(&self) -> bool {
-        let is_current = |span: &Span| span.end.past(&Moment::now()) <= TOLERANCE;
-        lock(&self.latest).back().is_some_and(is_current)
-    }
-
-    /// Whether a wait that began at `start` has met too many pauses to sleep through another one.
-    pub(crate) fn are_too_many_since(&self, start: &Moment) -> bool {
-        let latest = lock(&self.latest);
-        let was_met = |span: &Span| !span.end.left(start).is_zero();
-        latest.len() == MAX_PAUSES && latest.front().is_some_and(was_met)
+    /// The rest of the current pause, which is zero if the pause has only just ended.
+    pub(crate) fn left(&self) -> Option<Duration> {
+        let end = lock(&self.latest).back()?.end;
+        let now = Moment::now();
+        (end.past(&now) <= TOLERANCE).then(|| end.left(&now))
     }
 
     /// The time from `now` until a wait that began at `start` must end. `None` without a limit.

@@ -129,20 +129,56 @@ async fn a_single_attempt_is_busy_only_if_the_holders_leave_no_room() {
 
 #[tokio::test(start_paused = true)]
 async fn waiters_sleep_until_the_end_of_a_growing_pause_and_keep_their_order() {
-    for retry in [
-        RetryPolicy::default(),
-        RetryPolicy::every(100 * MS).max_retries(3),
+    let store = Pausing::until([BRIEF, LONG, 2 * LONG]);
+    let lock = store.locks().lock("k");
+    let results = join_all((0..5).map(|_| timed(hold_briefly(lock.clone())))).await;
+    for (result, took) in &results {
+        result.as_ref().unwrap();
+        assert_about(*took, 2 * LONG);
+    }
+    assert!(results.is_sorted_by_key(|(_, took)| *took));
+    assert_eq!(store.paused_owners().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pause_uses_up_the_retries_of_each_waiter() {
+    let retry = RetryPolicy::every(100 * MS).max_retries(3);
+    for (ends, brief, is_held) in [
+        (vec![LONG], Duration::ZERO, false),
+        (vec![LONG], Duration::ZERO, true),
+        (vec![BRIEF, LONG], BRIEF, false),
     ] {
-        let store = Pausing::until([BRIEF, LONG, 2 * LONG]);
+        let store = Pausing::until(ends);
+        if is_held {
+            store.inner.steal("k", HOUR);
+        }
         let lock = store.locks().lock("k").with_retry(retry);
         let results = join_all((0..5).map(|_| timed(hold_briefly(lock.clone())))).await;
-        for (result, took) in &results {
-            result.as_ref().unwrap();
-            assert_about(*took, 2 * LONG);
+        for (result, took) in results {
+            let error = result.unwrap_err();
+            assert!(error.pause_left().is_some() || is_held, "{error}");
+            assert!(took >= brief && took < brief + SECOND, "{took:?}");
         }
-        assert!(results.is_sorted_by_key(|(_, took)| *took));
-        assert_eq!(store.paused_owners().len(), 3);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn waiters_with_enough_retries_get_the_lock_after_the_pause() {
+    let retry = RetryPolicy::every(SECOND).max_retries(50).wait_forever();
+    let lock = Pausing::until([LONG]).locks().lock("k").with_retry(retry);
+    for (result, took) in join_all((0..5).map(|_| timed(hold_briefly(lock.clone())))).await {
+        result.unwrap();
+        assert_about(took, LONG);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_retry_is_not_lost_to_a_pause_that_grows() {
+    let retry = RetryPolicy::every(2 * LONG).max_retries(1);
+    let store = Pausing::until([LONG, LONG + 100 * MS]);
+    let (result, took) = timed(hold_briefly(store.locks().lock("k").with_retry(retry))).await;
+    result.unwrap();
+    assert_about(took, LONG + 100 * MS);
 }
 
 #[tokio::test(start_paused = true)]
@@ -265,4 +301,37 @@ async fn a_repeated_job_runs_after_the_pause() {
     let job = lock.once_per(Per::Day);
     job.repeat(sleep(HOUR), body).await.unwrap();
     assert!(matches!(starts[..], [at] if at >= LONG), "{starts:?}");
+}
+
+#[cfg(feature = "calendar")]
+#[tokio::test(start_paused = true)]
+async fn a_success_from_an_outage_is_recorded_during_the_pause() {
+    use lock_core::{BackendError, JobState, Per, Period, PeriodGuard};
+    use lock_testkit::Effect;
+
+    const OPS: [Op; 4] = [Op::Acquire, Op::Renew, Op::Release, Op::Inspect];
+    sleep(Period::now(Per::Day).unwrap().remaining() + HOUR).await;
+    let store = Pausing::until([]);
+    let body = async |_: &PeriodGuard| {
+        for op in OPS {
+            let down = Effect::FailBefore(BackendError::transient("down"));
+            store.inner.on(op).always(down);
+        }
+        Ok::<_, LockError>(())
+    };
+    let restart = async {
+        // The job's lock expires, so the run cannot record its success.
+        sleep(LONG).await;
+        for op in OPS {
+            store.inner.on(op).clear();
+        }
+        store.pause_for(LONG);
+        sleep(LONG / 2).await;
+        store.locks().lock("k").job_runs().await.unwrap()
+    };
+    let job = store.locks().lock("k").once_per(Per::Day);
+    let (repeated, runs) = tokio::join!(job.repeat(sleep(HOUR), body), restart);
+    repeated.unwrap();
+    let states = Vec::from_iter(runs.iter().map(|run| run.state));
+    assert_eq!(states, [JobState::Done]);
 }
