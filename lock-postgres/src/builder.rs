@@ -65,6 +65,7 @@ use crate::url;
 ///   system or of `SSL_CERT_FILE`.
 /// - A certificate in `sslrootcert` is trusted regardless of its validity period, its key usage or
 ///   a `CA:FALSE` constraint. It may be self-signed.
+/// - With `prefer`, a failed handshake is an error, and does not lead to an unencrypted connection.
 /// - Files in `~/.postgresql` are used only if a parameter or a variable names them.
 /// - Server keys on the curve P-521 are not supported.
 #[derive(Clone)]

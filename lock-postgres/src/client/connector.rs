@@ -12,7 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt as _, join_all};
 use futures_util::stream::{self, StreamExt as _};
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{
-    CredentialsSource, LoginPauses, LoginTimeout, Resolver, boxed, first_to_answer, warn,
+    CredentialsSource, LoginPauses, LoginTimeout, Resolver, boxed, first_to_answer,
 };
 use lock_core::backend::plaintext_password;
 use lock_core::backend::{BackendError, BackendErrorCause};
@@ -53,7 +53,8 @@ pub(super) type Connect = dyn Fn(Config) -> Result<Opening, BackendError> + Send
 pub(crate) struct Connector {
     config: Config,
     connect: Box<Connect>,
-    /// The mode to retry with if TLS fails, or if the server rejects the login with or without TLS.
+    /// The mode to retry with if the server rejects the login with or without TLS. Unlike in libpq,
+    /// a failed handshake is not retried: one reset would leave a connection unencrypted.
     second_mode: Option<SslMode>,
     credentials: Option<CredentialsSource>,
     password_file: Option<PasswordFile>,
@@ -241,20 +242,15 @@ impl Connector {
                 Err(error) => error,
             };
             let mut why = cause(&error);
-            let is_about_tls = is_about_tls(&error)
-                || error
-                    .code()
-                    .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);
-            if let Some(mode) = self.second_mode.filter(|_| is_about_tls && !is_socket) {
+            if is_about_tls(&error) && self.second_mode == Some(SslMode::Disable) {
+                why.push_str(": if TLS keeps failing, sslmode=disable connects without encryption");
+            }
+            let is_rejected = error
+                .code()
+                .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);
+            if let Some(mode) = self.second_mode.filter(|_| is_rejected && !is_socket) {
                 address.ssl_mode(mode);
-                let has_tls_failed = error.as_db_error().is_none();
                 error = match (self.connect)(address)?.await {
-                    Ok(opened) if has_tls_failed => {
-                        warn(&format!(
-                            "TLS failed, so connections to {self} are not encrypted: {why}"
-                        ));
-                        return Ok(opened);
-                    }
                     Ok(opened) => return Ok(opened),
                     Err(error) => error,
                 };

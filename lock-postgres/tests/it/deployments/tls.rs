@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use lock_core::BackendErrorKind;
+use lock_core::backend::BackendErrorCause;
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::{Authority, PostgresServer};
 
@@ -76,6 +77,20 @@ async fn the_weak_modes_take_what_the_server_demands() {
         assert_eq!(connect_with(&server, "with_tls", query).await, Ok(true));
         assert_eq!(connect_with(&server, "without", query).await, Ok(false));
     }
+}
+
+#[tokio::test]
+async fn a_failed_handshake_does_not_lead_to_an_unencrypted_connection() {
+    let mut server = PostgresServer::start_with_tls(&Authority::new().localhost());
+    // rustls has no cipher with CBC.
+    server.sql("ALTER SYSTEM SET ssl_max_protocol_version = 'TLSv1.2'");
+    server.sql("ALTER SYSTEM SET ssl_ciphers = 'ECDHE-ECDSA-AES256-SHA'");
+    server.restart();
+    let error = PostgresBackend::connect(server.url()).await.unwrap_err();
+    assert_eq!(error.known_cause(), Some(BackendErrorCause::Tls));
+    assert_says(&error.to_string(), "sslmode=disable");
+    let unencrypted = connect_with(&server, "postgres", "sslmode=disable").await;
+    assert_eq!(unencrypted, Ok(false));
 }
 
 #[tokio::test]
