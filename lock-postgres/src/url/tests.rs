@@ -139,6 +139,12 @@ fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them(
         ("host=db", "PGHOSTADDR=::1", "`hostaddr=`", "hostaddr=::2"),
         ("host=db", "PGOPTIONS=-crole=a", "`schema=`", "schema=b"),
         (
+            "host=db",
+            "PGOPTIONS=--Search-Path=a",
+            "`schema=`",
+            "schema=b",
+        ),
+        (
             "host=db port=1",
             "PGSERVICE=shop",
             "`port`, `user`, `dbname` and `sslmode`",
@@ -157,6 +163,8 @@ fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them(
     let same = "PGHOST=other PGPORT=5432 PGUSER=other PGDATABASE=app PGOPTIONS=-cjit=off";
     let settings = read_with("postgres://app@db", same).unwrap();
     assert_eq!(settings.config, config("host=db user=app"));
+    let of_restore = "PGOPTIONS=-csession_replication_role=replica";
+    assert!(read_with("postgres://app@db", of_restore).is_ok());
 }
 
 #[test]

@@ -109,7 +109,6 @@ impl Reader {
     fn contradicted_setting(&self, parameter: &str, value: &str) -> Option<String> {
         let user = || self.get("user").map_or_else(os_user, str::to_owned);
         let has_schema = self.has("schema") || self.has("search_path");
-        let selects_schema = value.contains("search_path") || value.contains("role");
         match parameter {
             "hostaddr" if self.get("host") != Some(value) => {
                 Some("`hostaddr=` with the address of its host".to_owned())
@@ -122,7 +121,7 @@ impl Reader {
                 Some(user) if !user.contains(':') => format!("`dbname={user}`"),
                 _ => "`dbname=` with the name of the user".to_owned(),
             }),
-            "options" if selects_schema && !has_schema => {
+            "options" if selects_schema(value) && !has_schema => {
                 Some("`schema=` with the schema that is used without it".to_owned())
             }
             _ => None,
@@ -136,6 +135,16 @@ impl Reader {
         let host = self.get("hostaddr").or(folder).unwrap_or("localhost");
         host.to_owned()
     }
+}
+
+/// Whether the server's `options`, such as `-c role=app`, can change the schema of the lock table.
+fn selects_schema(options: &str) -> bool {
+    options.split_whitespace().any(|word| {
+        let setting = word.strip_prefix("-c").unwrap_or(word);
+        let setting = setting.trim_start_matches('-').replace('-', "_");
+        let setting = setting.to_ascii_lowercase();
+        setting.contains("search_path=") || setting.starts_with("role=")
+    })
 }
 
 fn default_password_file(variable: &dyn Fn(&'static str) -> Option<String>) -> Option<PathBuf> {
