@@ -87,7 +87,7 @@ URLs, for --url and LOCK_URL:
     mongodb://[user:password@]host[:port],host[:port]/database[?tls=true]
     mongodb+srv://[user:password@]host/database
 
-  etcd (list some of its members). An etcd leader change restarts the interval of --every:
+  etcd (list some of its members):
     etcd://[user:password@]host[:port],host[:port][/folder/]
     etcds://..[?cacert=FILE&cert=FILE&key=FILE]   with TLS
 
@@ -145,10 +145,10 @@ Background processes:
   have ended, and only then records a success. If that takes longer than --grace, it says which
   processes it waits for. It does not see their exit codes.
 
-  The wait ends at the limit of --hold-at-most, or without that option after 20 ttls, which is 10
-  minutes by default. fencelock then terminates the processes, names them, and exits with 79. With
-  --once-per or --every, that run uses up the period, because a repeated run would be cut off too.
-  `fencelock jobs` shows a failure.
+  The wait ends at the limit of --hold-at-most, or without that option after 10 minutes, or after 20
+  ttls if that is sooner. fencelock then terminates the processes, names them, and exits with 79.
+  With --once-per or --every, that run uses up the period, because a repeated run would be cut off
+  too. `fencelock jobs` shows a failure.
 
   SIGTERM, SIGINT, SIGQUIT and a lost lock also end the wait, and the job can then run again. With
   --signal-command-only, the processes first get --grace, counted from the command's exit. The wait

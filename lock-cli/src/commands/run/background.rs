@@ -11,13 +11,17 @@ use rustix::process::Signal;
 
 use crate::duration::for_people;
 use crate::log;
-use crate::options::run_args::Run;
+use crate::options::run_args::{Hold, Run};
 use crate::supervisor::command::{POLL_INTERVAL, Running};
 use crate::supervisor::signals::Signals;
 
 /// Without `--hold-at-most`, the wait after a success ends after this many ttls. Otherwise a
 /// forgotten `tail -f &` would block the job forever.
 const MAX_TTLS: u32 = 20;
+
+/// The longest such wait, which is that of the default ttl. With `--leave-to-expire`, the ttl is
+/// the job's interval, so [`MAX_TTLS`] alone would block 20 runs.
+const MAX_WAIT: Duration = Duration::from_mins(10);
 
 /// A wait that began when the command exited.
 pub(super) struct BackgroundWait<'a> {
@@ -37,7 +41,7 @@ pub(super) enum Progress {
     Waiting,
     /// The grace period is over.
     CutOff,
-    /// The limit of [`MAX_TTLS`] is reached.
+    /// The [`time_limit`] is reached.
     TimedOut,
 }
 
@@ -72,7 +76,7 @@ impl<'a> BackgroundWait<'a> {
         if let Some(names) = running.process_names() {
             self.processes = names;
         }
-        let limit = hold.ttl.saturating_mul(MAX_TTLS);
+        let limit = time_limit(hold);
         if hold.hold_at_most.is_none() && waited >= limit {
             return Progress::TimedOut;
         }
@@ -112,7 +116,38 @@ impl<'a> BackgroundWait<'a> {
     }
 }
 
+/// How long the wait after a success lasts without `--hold-at-most`.
+fn time_limit(hold: &Hold) -> Duration {
+    let limit = hold.ttl.saturating_mul(MAX_TTLS).min(MAX_WAIT);
+    limit.max(hold.grace())
+}
+
 /// Whether the background processes of a command that has exited with `status` must finish.
 pub(super) fn decides_success(run: &Run, status: ExitStatus) -> bool {
     status.success() && !run.leads
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+    use crate::options::args::{Arguments, Task};
+
+    #[test]
+    fn a_long_ttl_does_not_extend_the_wait_for_a_forgotten_helper() {
+        for (options, minutes) in [
+            ("--ttl 3s", 1),
+            ("--ttl 30s", 10),
+            ("--ttl 23h --leave-to-expire", 10),
+            ("--ttl 2h --grace 30m", 30),
+        ] {
+            let line = format!("fencelock run --key k {options} -- true");
+            let Task::Run(run) = Arguments::try_parse_from(line.split(' ')).unwrap().task else {
+                panic!("it is another task");
+            };
+            let expected = Duration::from_mins(minutes);
+            assert_eq!(time_limit(&run.hold), expected, "{options}");
+        }
+    }
 }
