@@ -22,7 +22,9 @@ local function read_info()
   }
   local lines = ''
   for _, field in ipairs(fields) do
-    lines = lines .. (info:match('\n' .. field .. ':[%w-]+') or '')
+    -- A search by pattern would take several times as long as INFO itself.
+    local start = info:find('\n' .. field .. ':', 1, true)
+    lines = lines .. (start and info:match('^\n[%w_]+:[%w-]+', start) or '')
   end
   return {'info', lines}
 end
