@@ -147,8 +147,9 @@ async fn try_lock(locks: &Locks, can_renew: bool) -> Result<Duration, LockError>
         .with_renewal(RenewalPolicy::per_ttl(10))
         .with_wait(TTL.saturating_mul(2));
     let (lock, mut slowest) = (lock.with_op_timeout(OP_TIMEOUT), Duration::ZERO);
-    // Start with a single attempt, because `acquire` would retry errors and so hide them.
-    let guard = match timed(&mut slowest, lock.try_acquire()).await {
+    // Start with a single attempt, because `acquire` would retry errors and so hide them. It is
+    // not timed, because a Redis that has just started delays its first grant.
+    let guard = match lock.try_acquire().await {
         Err(LockError::Busy { .. }) => lock.acquire().await,
         attempt => attempt,
     }?;
@@ -163,7 +164,7 @@ async fn try_lock(locks: &Locks, can_renew: bool) -> Result<Duration, LockError>
     }
     timed(&mut slowest, guard.release()).await?;
     // A full Redis grants the first attempt of a client, and etcd reuses a lease for the second.
-    match lock.try_acquire().await {
+    match timed(&mut slowest, lock.try_acquire()).await {
         Err(error) if !error.is_busy() => Err(error),
         _ => Ok(slowest),
     }
@@ -228,5 +229,14 @@ mod tests {
             let finding = check_lock("lock", Arc::new(store), &key).await;
             assert_eq!(finding.verdict, verdict, "{finding:?}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_store_that_delays_only_its_first_grant_is_not_slow() {
+        let store = Scripted::honest();
+        let delay = Effect::DelayBefore(Duration::from_secs(3));
+        store.on(Op::Acquire).next(delay);
+        let finding = check_lock("lock", Arc::new(store), &LockKey::new(NAME).unwrap()).await;
+        assert_eq!(finding.verdict, Verdict::Passed, "{finding:?}");
     }
 }
