@@ -120,7 +120,10 @@ alerts() {
 }
 
 # manual PROGRAM: the counter, and programs in new projects, on the newest Redis.
-manual() { scripts/test --gate --only="$1" --test full -- --test-threads 1; }
+manual() {
+    want protoc protobuf-compiler
+    scripts/test --gate --only="$1" --test full -- --test-threads 1
+}
 
 # A new project with the newest driver of MongoDB, and with Redis over TLS.
 two_crypto_providers() { scripts/test --mongodb --only=tools --test full mongodb; }

@@ -1,10 +1,10 @@
-//! The programs of the README and of CONTRIBUTING.md work as printed.
+//! The programs of the README, the guide and CONTRIBUTING.md work as printed.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use lock_testkit::server::{Authority, Directory, RedisOptions, RedisServer};
+use lock_testkit::server::{Authority, Directory, EtcdServer, RedisOptions, RedisServer};
 
 use crate::output::{Output, command};
 
@@ -26,10 +26,15 @@ fn four_processes_count_right_only_with_the_lock() {
 
 /// The first block of this language in the README's section with the first program.
 fn printed(language: &str) -> String {
-    let readme = fs::read_to_string(checkout().join("README.md")).unwrap();
-    let (_, readme) = readme.split_once("## The first program").unwrap();
+    block("README.md", "## The first program", language)
+}
+
+/// The first block of this language after `heading`.
+fn block(page: &str, heading: &str, language: &str) -> String {
+    let page = fs::read_to_string(checkout().join(page)).unwrap();
+    let (_, section) = page.split_once(heading).unwrap();
     let fence = format!("```{language}");
-    let lines = readme.lines().skip_while(|it| !it.starts_with(&fence));
+    let lines = section.lines().skip_while(|it| !it.starts_with(&fence));
     let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();
     lines.join("\n")
 }
@@ -151,6 +156,31 @@ fn an_application_keeps_its_own_rustls_and_exports_our_metrics() {
     run(&["serve"]).assert(101, panic);
     assert_works(&["install", "serve", &redis.url()]);
     assert_works(&[&redis.url(), "serve"]);
+}
+
+/// The doctest of this example has only a stub of etcd-client, which needs `protoc` to build.
+#[test]
+fn the_example_of_a_write_condition_runs_with_etcd_client() {
+    const MAIN: &str = r#"
+        #[tokio::main]
+        async fn main() -> Result<(), Box<dyn std::error::Error>> {
+            let address = std::env::args().nth(1).unwrap();
+            let backend = EtcdBackend::connect(format!("etcd://{address}/locks/")).await?;
+            save(backend, Client::connect([address], None).await?).await
+        }"#;
+    if !EtcdServer::is_here() {
+        return;
+    }
+    let project = Project::with_features("etcd");
+    Output::of(project.cargo("add etcd-client")).assert(0, "Adding etcd-client");
+    let heading = "## Write only while you hold the lock";
+    let example = block("lock-etcd/src/guide.md", heading, "rust");
+    let server = EtcdServer::start();
+    let mut run = project.run(&format!("{example}{MAIN}"));
+    run.args(["--", &format!("127.0.0.1:{}", server.port())]);
+    Output::of(run).assert(0, "Running");
+    let written = server.cli(&["get", "--print-value-only", "/reports/latest"]);
+    assert_eq!(written.trim(), "42");
 }
 
 /// The newest driver brings aws-lc and our feature `tls` brings ring. The program chooses neither.
