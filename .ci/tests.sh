@@ -121,7 +121,7 @@ alerts() {
 
 # manual PROGRAM: the counter, and programs in new projects, on the newest Redis.
 manual() {
-    want protoc protobuf-compiler
+    install_protoc
     scripts/test --gate --only="$1" --test full -- --test-threads 1
 }
 
