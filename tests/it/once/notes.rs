@@ -35,6 +35,44 @@ async fn a_repeated_job_writes_its_note_after_an_outage_under_a_key_that_is_free
     }
 }
 
+/// A note lasts for a day until a second request extends it.
+#[tokio::test(start_paused = true)]
+async fn a_note_after_an_outage_lasts_for_the_month_although_the_job_is_dropped_midway() {
+    const OPS: [Op; 4] = [Op::Acquire, Op::Renew, Op::Release, Op::Inspect];
+    let store = Scripted::honest();
+    let locks = Locks::new(store.clone());
+    let monthly = job(&locks, Per::Month);
+    into_next(Per::Month, SECOND).await;
+    let body = async |_: &PeriodGuard| {
+        let down = Effect::FailBefore(BackendError::transient("down"));
+        for op in OPS {
+            store.on(op).always(down.clone());
+        }
+        Ok::<_, LockError>(())
+    };
+    let until_first_request = async {
+        sleep(MINUTE).await;
+        for op in OPS {
+            store.on(op).clear();
+        }
+        store.on(Op::Acquire).always(Effect::Ask);
+        let call = store.next_call().await;
+        assert!(call.key().as_str().ends_with(":done1"));
+        store.on(Op::Acquire).clear();
+        call.apply().await;
+    };
+    tokio::select! {
+        result = Box::pin(monthly.repeat(pending::<()>(), body)) => panic!("{result:?}"),
+        () = until_first_request => {}
+    }
+    let _ = locks.shutdown().await;
+    // The process has ended, so no later request arrives.
+    store.on(Op::Renew).always(Effect::HangBefore);
+    sleep(48 * HOUR).await;
+    store.on(Op::Renew).clear();
+    assert!(!runs(job(&Locks::new(store), Per::Month)).await);
+}
+
 /// The first attempt arrives after the writer has given it up, and before the second one.
 #[tokio::test(start_paused = true)]
 async fn a_late_copy_of_a_withdrawn_note_does_not_count_as_the_record_of_a_success() {

@@ -17,12 +17,13 @@ use std::time::Duration;
 use super::{Found, JobRun, JobState, USED_UP};
 use crate::api::lock::DistributedLock;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
-use crate::engine::client::{Budget, Outcome, RejectionTimer};
+use crate::engine::client::{Budget, InFlightCall, Outcome, RejectionTimer};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::spawner::{EndDelay, Job};
 use crate::telemetry;
 use crate::telemetry::cause::Keys;
 use crate::types::error::{BackendError, LockError};
@@ -101,6 +102,16 @@ impl NoteWriter {
             }
         }));
         Ok(())
+    }
+
+    /// Continues an unfinished [`write`](Self::write) in the background, with one more try.
+    pub(crate) fn finish_in_background(self) {
+        if let Ok(schedule) = self.note.context.schedule(self.job.key()) {
+            schedule.spawner().spawn(LastTry {
+                _call: self.note.context.store.owned_call(),
+                note: self,
+            });
+        }
     }
 
     /// Ends a [`write`](Self::write) that was dropped, without another attempt. Succeeds if the
@@ -265,5 +276,19 @@ impl NoteWriter {
 
     fn failed(&self, error: BackendError) -> LockError {
         LockError::from_backend(self.job.key(), error)
+    }
+}
+
+struct LastTry {
+    note: NoteWriter,
+    /// Makes a shutdown wait, also before the task has started.
+    _call: InFlightCall,
+}
+
+impl Job for LastTry {
+    type Output = ();
+
+    async fn run(&mut self, _delay: Option<EndDelay>) {
+        let _ = self.note.write(Moment::now().after(Duration::ZERO)).await;
     }
 }

@@ -126,6 +126,17 @@ impl LateSuccess {
                 }
             },
         };
-        note.write(end).await.ok()
+        note.write(end).await.ok()?;
+        self.note = None;
+        Some(())
+    }
+}
+
+impl Drop for LateSuccess {
+    /// A note that is half written lasts only for a day.
+    fn drop(&mut self) {
+        if let Some(note) = self.note.take() {
+            note.finish_in_background();
+        }
     }
 }
