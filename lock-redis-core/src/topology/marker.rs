@@ -5,6 +5,7 @@
 //! [`RecoveryPause`] decides.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -76,6 +77,8 @@ impl Coverage {
     );
     pub(super) const UNSTABLE: Self =
         Self::NotCovered("it reports another identity on each connection");
+    pub(super) const SHARDED: Self =
+        Self::NotCovered("it leads to several servers, and only one of them has the marker");
 }
 
 impl Marker {
@@ -89,7 +92,7 @@ impl Marker {
         let is_tagged = LockKey::__hash_tag(prefix).is_some();
         let key = |slot: Option<u16>| {
             let tag = slot.filter(|_| !is_tagged).map_or(0, tag_in_slot);
-            format!("{prefix}{{{tag}}}:fencelock:tag:recovery")
+            marker_key(prefix, tag)
         };
         Self {
             key: key(slot),
@@ -168,6 +171,11 @@ impl Marker {
         prune(&mut seen, |(_, at)| at.elapsed() < recent);
         seen.insert(self.key.clone(), (identity.clone(), Moment::now()));
     }
+}
+
+/// The key of a marker. Unless the prefix has a hash tag, `tag` selects the key's server.
+pub(super) fn marker_key(prefix: &str, tag: impl Display) -> String {
+    format!("{prefix}{{{tag}}}:fencelock:tag:recovery")
 }
 
 /// How far the uptime can exceed the time since the start.

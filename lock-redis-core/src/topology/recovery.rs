@@ -1,5 +1,6 @@
 //! Updates the markers of the recovery pause without an attempt: for a holder, and for an operator.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -7,11 +8,13 @@ use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, LockKey, Moment};
 
 use super::admission::Report;
-use super::connection::Attempting;
-use super::marker::{MarkerId, PrefixId};
+use super::connection::{Attempting, facts_command};
+use super::facts::Facts;
+use super::marker::{Coverage, MarkerId, PrefixId, marker_key};
 use super::opening::open_for_request;
+use super::server::Server;
 use super::{Deployment, Link, Topology, slot};
-use crate::driver::Client;
+use crate::driver::{Client, Connection as _};
 
 impl<C: Client> Deployment<C> {
     /// Identifies the marker that covers `key`.
@@ -71,9 +74,41 @@ impl<C: Client> Deployment<C> {
             };
             let open = server.open().await?;
             let report = server.inspect(&open, attempting, false).await;
-            let report = report.map_err(|failure| self.request_failed(&failure))?;
+            let mut report = report.map_err(|failure| self.request_failed(&failure))?;
+            if let (Some(Coverage::Covered(_)), Some(key), None) =
+                (report.coverage, attempting.key, marker_slot)
+                && self.is_sharded(server.server(), key.prefix()).await?
+            {
+                report.coverage = Some(Coverage::SHARDED);
+            }
             Ok((server.server().to_string(), report))
         });
         join_all(reports.map(boxed)).await
+    }
+
+    /// Whether the keys of `prefix` lead to several servers, as behind a sharding proxy. This uses
+    /// a connection of its own, where a shard that hangs delays no other request.
+    async fn is_sharded(&self, server: &Server<C>, prefix: &str) -> Result<bool, BackendError> {
+        // The hash of twemproxy sends tags that differ only in their last digit to one server.
+        let tags = (0_u32..).step_by(1_234_567).take(16);
+        let keys = Vec::from_iter(tags.map(|tag| marker_key(prefix, tag)));
+        let commands = Vec::from_iter(keys.iter().map(|key| facts_command(Some(key), false)));
+        let ((connection, _), _switch) = server.connect().await?;
+        let replies = connection.send_all(&commands).await;
+        let mut run_ids = HashSet::new();
+        for reply in replies.map_err(|failure| self.request_failed(&failure))? {
+            match reply {
+                Ok(reply) => {
+                    let identity = Facts::from_reply(&reply).and_then(|facts| facts.identity);
+                    run_ids.extend(identity.map(|identity| identity.run_id));
+                }
+                // This is how a proxy reports a shard that is down.
+                Err(failure) if failure.is_unknown_error() => {
+                    return Err(self.request_failed(&failure));
+                }
+                Err(_) => {}
+            }
+        }
+        Ok(run_ids.len() > 1)
     }
 }

@@ -5,7 +5,9 @@ use std::net::{TcpListener, TcpStream};
 
 use futures_util::future::join_all;
 use lock_core::ForceRelease;
+use lock_core::backend::force::Verdict;
 
+use crate::support::recovery::pausing_at;
 use crate::support::rewriting::{encode, read_request};
 use crate::support::*;
 
@@ -174,6 +176,17 @@ async fn concurrent_reads_find_the_notes_on_both_servers() {
             assert!(holder.unwrap().is_some());
         }
     }
+}
+
+/// The marker is on one server, and shows no restart of the other.
+#[tokio::test]
+async fn a_check_finds_that_the_recovery_pause_does_not_cover_all_servers() {
+    let shards = Shards::start();
+    let findings = pausing_at(&shards.url).diagnose(&prefixed("check")).await;
+    let mut findings = findings.iter();
+    let found = findings.find(|it| it.topic == "recovery").unwrap();
+    assert_eq!(found.verdict, Verdict::Unknown, "{found:?}");
+    assert!(found.text.contains("several servers"), "{found:?}");
 }
 
 /// The first key of every script is the lock's own.
