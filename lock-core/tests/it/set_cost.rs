@@ -66,13 +66,12 @@ fn cpu_time(size: usize, sets: u32) -> Duration {
 }
 
 /// Both sizes run side by side for equally long, and the median ratio counts, because other load
-/// changes the speed of a core. A linear cost gives 10 to 13, depending on the build and the
-/// processor, and a quadratic cost tends to 100.
+/// changes the speed of a core.
 #[test]
-fn a_thousand_locks_cost_at_most_twenty_times_as_much_as_a_hundred() {
+fn a_thousand_locks_cost_at_most_twelve_times_as_much_as_a_hundred() {
     let ratio = |_| cpu_time(1000, 1).div_duration_f64(cpu_time(100, 10));
     let mut ratios: Vec<_> = (0..21).map(ratio).collect();
     ratios.sort_by(f64::total_cmp);
     println!("median ratio: {:.1}", ratios[10]);
-    assert!(ratios[10] <= 20.0, "{ratios:.1?}");
+    assert!(ratios[10] <= 12.0, "{ratios:.1?}");
 }
