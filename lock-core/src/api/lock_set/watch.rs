@@ -8,15 +8,16 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use tokio::task::coop::unconstrained;
 
 use crate::api::guard::LockGuard;
 use crate::engine::lease::Lease;
 use crate::runtime::clock::{Deadline, Moment};
+use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};
 use crate::types::key::LockKey;
 
-/// Resolves to a lease when that lease may have ended, or its deadline may have moved earlier.
+/// Resolves to a lease when that lease may have been ended, or its deadline may have moved
+/// earlier.
 type Change = Pin<Box<dyn Future<Output = Arc<Lease>> + Send + Sync>>;
 
 /// A lock that has ended.
@@ -28,9 +29,9 @@ pub(super) struct Loss {
 pub(super) struct LossWatch {
     leases: Vec<Arc<Lease>>,
     changes: FuturesUnordered<Change>,
-    /// A lower bound of all deadlines. It stops the work even if no timer has fired, as after a
-    /// system suspend.
-    held_until: Deadline,
+    /// When to check all leases, at the latest just before the first of their deadlines. One timer
+    /// waits for it. It stops the work even if that timer has not fired, as after a system suspend.
+    next_check: Deadline,
 }
 
 impl LossWatch {
@@ -38,7 +39,7 @@ impl LossWatch {
         let mut watch = Self {
             leases: Vec::new(),
             changes: FuturesUnordered::new(),
-            held_until: Moment::now().after(Duration::MAX),
+            next_check: Moment::now().after(Duration::MAX),
         };
         guards.iter().for_each(|guard| watch.add(guard));
         watch
@@ -50,51 +51,60 @@ impl LossWatch {
         self.watch(lease);
     }
 
-    /// Waits for the next change of `lease`, and includes its deadline in `held_until`.
+    /// Waits for the next change of `lease`, and includes its deadline in `next_check`.
     fn watch(&mut self, lease: Arc<Lease>) {
         let change = lease.next_change();
-        // Read the deadline after `next_change`, which reports any later shortening of it.
-        let deadline = Moment::now().after(lease.remaining());
-        self.held_until = self.held_until.earlier(deadline);
-        // Without `unconstrained`, a large set would exhaust the task's cooperative budget, and be
-        // polled again and again.
-        self.changes.push(Box::pin(unconstrained(async move {
+        let check = Moment::now().after(lease.time_to_next_check().unwrap_or_default());
+        self.next_check = self.next_check.earlier(check);
+        self.changes.push(Box::pin(async move {
             change.await;
             lease
-        })));
+        }));
     }
 
     /// Runs `future` until a lock is lost, which is checked before each poll.
     pub(super) async fn run<F: Future>(&mut self, future: F) -> Result<F::Output, Loss> {
         let mut future = pin!(future);
-        poll_fn(|context| match self.check(context) {
-            Ok(()) => future.as_mut().poll(context).map(Ok),
-            Err(loss) => Poll::Ready(Err(loss)),
-        })
-        .await
+        if self.leases.is_empty() {
+            return Ok(future.await);
+        }
+        loop {
+            let (now, timer_end) = (Moment::now(), self.next_check);
+            let step = poll_fn(|context| {
+                self.check(context)?;
+                if self.next_check.reading() != timer_end.reading() {
+                    return Poll::Ready(Ok::<_, Loss>(None));
+                }
+                future.as_mut().poll(context).map(|output| Ok(Some(output)))
+            });
+            let step = timer::timeout_from(Some(now), timer_end.left(&now), step).await;
+            if let Some(output) = step.transpose()?.flatten() {
+                return Ok(output);
+            }
+        }
     }
 
-    /// Fails if a lock has ended. Otherwise the task of `context` is woken when one ends.
+    /// Fails if a lock has ended. Otherwise the task of `context` is woken by the next change.
     fn check(&mut self, context: &mut Context<'_>) -> Result<(), Loss> {
         while let Poll::Ready(Some(lease)) = self.changes.poll_next_unpin(context) {
-            let remaining = remaining(&lease);
+            let held = time_to_next_check(&lease);
             self.watch(lease);
-            remaining?;
+            held?;
         }
         let now = Moment::now();
-        if self.held_until.left(&now).is_zero() {
+        if self.next_check.left(&now).is_zero() {
             let mut shortest = Duration::MAX;
             for lease in &self.leases {
-                shortest = shortest.min(remaining(lease)?);
+                shortest = shortest.min(time_to_next_check(lease)?);
             }
-            self.held_until = now.after(shortest);
+            self.next_check = now.after(shortest);
         }
         Ok(())
     }
 }
 
-fn remaining(lease: &Lease) -> Result<Duration, Loss> {
-    lease.check().map_err(|reason| Loss {
+fn time_to_next_check(lease: &Lease) -> Result<Duration, Loss> {
+    lease.time_to_next_check().map_err(|reason| Loss {
         key: lease.key().clone(),
         reason,
     })

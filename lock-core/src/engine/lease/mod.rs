@@ -33,6 +33,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use tokio::sync::Notify;
+use tokio::sync::futures::OwnedNotified;
 
 use crate::backend::{Ownership, RenewRequest};
 use crate::engine::client::{InFlightCall, Outcome, StoreClient};
@@ -266,30 +267,28 @@ impl Lease {
         LockError::lost(&self.key, reason)
     }
 
+    /// Like [`check`](Self::check), but returns the time after which to check again.
+    pub(crate) fn time_to_next_check(&self) -> Result<Duration, LossReason> {
+        self.check().map(|left| left.saturating_sub(SIGNAL_LEAD))
+    }
+
     /// Waits until the lease has ended, and returns the reason.
     pub(crate) async fn ended(&self) -> LossReason {
         loop {
-            if let Err(reason) = self.check() {
-                return reason;
-            }
-            self.next_change().await;
+            let (change, now) = (self.next_change(), Moment::now());
+            let left = match self.time_to_next_check() {
+                Ok(left) => left,
+                Err(reason) => return reason,
+            };
+            timer::timeout_from(Some(now), left, pin!(change)).await;
         }
     }
 
-    /// Resolves when the lease may have ended, or its deadline may have moved earlier. The future
-    /// sees every change after this call, even one before its first poll.
-    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + Send + Sync + use<> {
-        // Register for the notification before reading the deadline, so that a change of the
-        // deadline between these two steps is not missed.
-        let changed = Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned();
-        let now = Moment::now();
-        let left = self.check().unwrap_or_default();
-        async move {
-            let left = left
-                .saturating_sub(SIGNAL_LEAD)
-                .saturating_sub(now.elapsed());
-            timer::timeout(left, pin!(changed)).await;
-        }
+    /// Resolves when the lease may have been ended, or its deadline may have moved earlier. The
+    /// future sees every change after this call, even one before its first poll. So call this
+    /// before reading the deadline.
+    pub(crate) fn next_change(&self) -> OwnedNotified {
+        Arc::clone(self.changed.get_or_init(Arc::default)).notified_owned()
     }
 
     /// Records that the holder has made progress, for `RenewalPolicy::while_progressing`.
