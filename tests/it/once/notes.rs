@@ -35,18 +35,16 @@ async fn a_repeated_job_writes_its_note_after_an_outage_under_a_key_that_is_free
     }
 }
 
-/// A note lasts for a day until a second request extends it.
-#[tokio::test(start_paused = true)]
-async fn a_note_after_an_outage_lasts_for_the_month_although_the_job_is_dropped_midway() {
+/// A monthly job that has succeeded during an outage, and has since sent the first request for its
+/// note. That note lasts for a day until a second request extends it.
+async fn with_half_written_note(store: &Scripted, locks: &Locks) -> impl Future + use<> {
     const OPS: [Op; 4] = [Op::Acquire, Op::Renew, Op::Release, Op::Inspect];
-    let store = Scripted::honest();
-    let locks = Locks::new(store.clone());
-    let monthly = job(&locks, Per::Month);
+    let (monthly, failing) = (job(locks, Per::Month), store.clone());
     into_next(Per::Month, SECOND).await;
-    let body = async |_: &PeriodGuard| {
+    let body = async move |_: &PeriodGuard| {
         let down = Effect::FailBefore(BackendError::transient("down"));
         for op in OPS {
-            store.on(op).always(down.clone());
+            failing.on(op).always(down.clone());
         }
         Ok::<_, LockError>(())
     };
@@ -61,16 +59,42 @@ async fn a_note_after_an_outage_lasts_for_the_month_although_the_job_is_dropped_
         store.on(Op::Acquire).clear();
         call.apply().await;
     };
+    let mut repeated = Box::pin(async move { monthly.repeat(pending::<()>(), body).await });
     tokio::select! {
-        result = Box::pin(monthly.repeat(pending::<()>(), body)) => panic!("{result:?}"),
-        () = until_first_request => {}
+        result = &mut repeated => panic!("{result:?}"),
+        () = until_first_request => repeated,
     }
-    let _ = locks.shutdown().await;
-    // The process has ended, so no later request arrives.
-    store.on(Op::Renew).always(Effect::HangBefore);
-    sleep(48 * HOUR).await;
-    store.on(Op::Renew).clear();
-    assert!(!runs(job(&Locks::new(store), Per::Month)).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_note_after_an_outage_lasts_for_the_month_although_the_job_is_dropped_midway() {
+    for is_outside_runtime in [false, true] {
+        let store = Scripted::honest();
+        let locks = Locks::new(store.clone());
+        let repeated = with_half_written_note(&store, &locks).await;
+        if is_outside_runtime {
+            std::thread::spawn(move || drop(repeated)).join().unwrap();
+        } else {
+            drop(repeated);
+        }
+        assert!(locks.shutdown().await, "{is_outside_runtime}");
+        // The process has ended, so no later request arrives.
+        store.on(Op::Renew).always(Effect::HangBefore);
+        sleep(48 * HOUR).await;
+        store.on(Op::Renew).clear();
+        assert!(!runs(job(&Locks::new(store), Per::Month)).await);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_reports_the_note_that_a_dropped_job_could_not_finish() {
+    let store = Scripted::honest();
+    let locks = Locks::new(store.clone());
+    let repeated = with_half_written_note(&store, &locks).await;
+    let down = Effect::FailBefore(BackendError::transient("down"));
+    store.on(Op::Renew).always(down);
+    drop(repeated);
+    assert!(!locks.shutdown().await);
 }
 
 /// The first attempt arrives after the writer has given it up, and before the second one.

@@ -23,7 +23,7 @@ use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
 use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
-use crate::runtime::spawner::{EndDelay, Job};
+use crate::runtime::spawner::{EndDelay, Job, Spawner};
 use crate::telemetry;
 use crate::telemetry::cause::Keys;
 use crate::types::error::{BackendError, LockError};
@@ -104,14 +104,13 @@ impl NoteWriter {
         Ok(())
     }
 
-    /// Continues an unfinished [`write`](Self::write) in the background, with one more try.
-    pub(crate) fn finish_in_background(self) {
-        if let Ok(schedule) = self.note.context.schedule(self.job.key()) {
-            schedule.spawner().spawn(LastTry {
-                _call: self.note.context.store.owned_call(),
-                note: self,
-            });
-        }
+    /// Continues an unfinished [`write`](Self::write) in the background, with one more try. The
+    /// caller has counted the job as unrecorded, which a success takes back.
+    pub(crate) fn finish_in_background(self, spawner: &Arc<Spawner>) {
+        spawner.spawn(LastTry {
+            _call: self.note.context.store.owned_call(),
+            writer: self,
+        });
     }
 
     /// Ends a [`write`](Self::write) that was dropped, without another attempt. Succeeds if the
@@ -279,8 +278,10 @@ impl NoteWriter {
     }
 }
 
+/// Finishes a note whose job was dropped. A failure is not logged, because the job has already
+/// reported that its success was not recorded.
 struct LastTry {
-    note: NoteWriter,
+    writer: NoteWriter,
     /// Makes a shutdown wait, also before the task has started.
     _call: InFlightCall,
 }
@@ -289,6 +290,13 @@ impl Job for LastTry {
     type Output = ();
 
     async fn run(&mut self, _delay: Option<EndDelay>) {
-        let _ = self.note.write(Moment::now().after(Duration::ZERO)).await;
+        let now = Moment::now().after(Duration::ZERO);
+        if self.writer.write(now).await.is_ok() {
+            self.writer
+                .note
+                .store()
+                .unrecorded_jobs
+                .fetch_sub(1, SeqCst);
+        }
     }
 }

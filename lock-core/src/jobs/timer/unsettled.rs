@@ -16,6 +16,7 @@ use crate::jobs::notes::writer::NoteWriter;
 use crate::jobs::notes::{Found, JobState, USED_UP};
 use crate::jobs::once::OncePer;
 use crate::runtime::clock::Moment;
+use crate::runtime::spawner::Spawner;
 use crate::types::error::LockError;
 
 /// Makes `drain` wait for the run of a spawned job, and then for its note.
@@ -33,8 +34,9 @@ pub(super) struct Unsettled {
 /// A period whose body succeeded in this process, but whose note could not be written.
 struct LateSuccess {
     period: Period,
-    /// Keeps the progress of a write that has failed or was dropped.
-    note: Option<NoteWriter>,
+    /// Keeps the progress of a write that has failed or was dropped, and the runtime that can
+    /// finish it.
+    note: Option<(NoteWriter, Arc<Spawner>)>,
     _drained: Drained,
 }
 
@@ -87,18 +89,16 @@ impl Unsettled {
         while let Some(success) = self.successes.last_mut()
             && success.record(job, wait).await.is_some()
         {
+            success.close(job);
             self.successes.pop();
-            job.lock.store().unrecorded_jobs.fetch_sub(1, SeqCst);
         }
     }
 
     fn forget_old(&mut self, job: &OncePer) {
         let is_old = |period: &mut Period| period.time_to_remember().is_zero();
-        let count = self
-            .successes
-            .extract_if(.., |it| is_old(&mut it.period))
-            .count();
-        job.lock.store().unrecorded_jobs.fetch_sub(count, SeqCst);
+        for mut success in self.successes.extract_if(.., |it| is_old(&mut it.period)) {
+            success.close(job);
+        }
         for (period, error) in self.unknown.extract_if(.., |it| is_old(&mut it.0)) {
             job.log().given_up(&period.to_string(), error.as_ref());
         }
@@ -114,7 +114,7 @@ impl LateSuccess {
     async fn record(&mut self, job: &OncePer, wait: Duration) -> Option<()> {
         let period = &self.period;
         let end = Moment::now().after(wait);
-        let note = match &mut self.note {
+        let (note, _) = match &mut self.note {
             Some(note) => note,
             // The key that was free for the run may have another note by now.
             None => match job.find_note_until(period, true, end).await.ok()? {
@@ -122,21 +122,27 @@ impl LateSuccess {
                 Found::NoRoom => return None,
                 Found::Room(key) => {
                     let note = NoteWriter::new(&job.lock, key, JobState::Done, period);
-                    self.note.insert(note.ok()?)
+                    let schedule = job.lock.context.schedule(job.lock.key()).ok()?;
+                    self.note
+                        .insert((note.ok()?, Arc::clone(schedule.spawner())))
                 }
             },
         };
-        note.write(end).await.ok()?;
+        note.write(end).await.ok()
+    }
+
+    /// Leaves nothing to the background, because the period has its note or no longer needs one.
+    fn close(&mut self, job: &OncePer) {
         self.note = None;
-        Some(())
+        job.lock.store().unrecorded_jobs.fetch_sub(1, SeqCst);
     }
 }
 
 impl Drop for LateSuccess {
     /// A note that is half written lasts only for a day.
     fn drop(&mut self) {
-        if let Some(note) = self.note.take() {
-            note.finish_in_background();
+        if let Some((note, spawner)) = self.note.take() {
+            note.finish_in_background(&spawner);
         }
     }
 }
