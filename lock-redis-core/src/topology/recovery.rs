@@ -102,8 +102,8 @@ impl<C: Client> Deployment<C> {
                     let identity = Facts::from_reply(&reply).and_then(|facts| facts.identity);
                     run_ids.extend(identity.map(|identity| identity.run_id));
                 }
-                // This is how a proxy reports a shard that is down.
-                Err(failure) if failure.is_unknown_error() => {
+                // A shard that hangs gives no reply, and one that is down gives the proxy's error.
+                Err(failure) if !failure.is_server_error() || failure.is_unknown_error() => {
                     return Err(self.request_failed(&failure));
                 }
                 Err(_) => {}

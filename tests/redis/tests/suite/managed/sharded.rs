@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use lock_core::ForceRelease;
 use lock_core::backend::force::Verdict;
 
-use crate::support::recovery::pausing_at;
+use crate::support::recovery::{MARKER, pausing_at};
 use crate::support::rewriting::{encode, read_request};
 use crate::support::*;
 
@@ -187,6 +187,22 @@ async fn a_check_finds_that_the_recovery_pause_does_not_cover_all_servers() {
     let found = findings.find(|it| it.topic == "recovery").unwrap();
     assert_eq!(found.verdict, Verdict::Unknown, "{found:?}");
     assert!(found.text.contains("several servers"), "{found:?}");
+}
+
+/// The servers that respond all have one identity, as if there were no proxy.
+#[tokio::test]
+async fn a_check_does_not_pass_the_recovery_pause_while_the_server_without_the_marker_hangs() {
+    let shards = Shards::start();
+    let healthy = index(MARKER.as_bytes());
+    let mut keys = ["check1", "check2"].map(prefixed).into_iter();
+    let key = keys.find(|key| index(key.as_str().as_bytes()) == healthy);
+    let builder = Backend::builder(&shards.url).with_recovery_pause(LASTING);
+    let backend = builder.with_response_timeout(SECOND).connect_lazy();
+    shards.servers[1 - healthy].pause();
+    let findings = backend.unwrap().diagnose(&key.unwrap()).await;
+    let mut findings = findings.iter();
+    let found = findings.find(|it| it.topic == "recovery").unwrap();
+    assert_eq!(found.verdict, Verdict::Unknown, "{found:?}");
 }
 
 /// The first key of every script is the lock's own.
