@@ -153,6 +153,7 @@ async fn two_hundred_leases_stay_held_with_five_seats_and_few_refusals() {
     let mut config = kube::Config::try_from(file.unwrap()).unwrap();
     (config.proxy_url, config.default_retry) = (None, false);
     let counts = Arc::new([AtomicU32::new(0), AtomicU32::new(0)]);
+    lock_tls::ensure_default_provider().unwrap();
     let client = (kube::Client::try_from(config).unwrap(), Arc::clone(&counts));
     let backend =
         KubernetesBackend::new(&namespace, client, |(client, counts), request| async move {
