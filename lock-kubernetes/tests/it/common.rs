@@ -45,6 +45,7 @@ impl Namespace {
         let file = Kubeconfig::read_from(server.kubeconfig(user, server.port(), name));
         let mut config = kube::Config::try_from(file.unwrap()).unwrap();
         config.proxy_url = None;
+        lock_tls::ensure_default_provider().unwrap();
         config.try_into().unwrap()
     }
 
