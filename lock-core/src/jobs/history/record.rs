@@ -5,7 +5,6 @@
 //! `ID OUTCOME TIME DURATION PER NAME [LABEL]`, with milliseconds for both times, as in
 //! `3fa85f6457170 exit:3 1806195605000 1200 day 2027-03-28 web-1:4711`. The ID has twelve random
 //! digits, which all records of one run share, and then the number of the attempt to write it.
-//! The attempts of a start begin at [`FIRST_START_ATTEMPT`], and those of a result at 0.
 //!
 //! Unlike a note, a record is replaced. So its owner is derived from its label, and any client can
 //! take it over or release it.
@@ -27,12 +26,8 @@ pub(super) const START: &str = "start";
 
 const RUN_DIGITS: usize = 12;
 
-/// The number of the first attempt to write a start. It is a stored format: version 0.1.7 does not
-/// report a crashed run whose start has a smaller number.
-pub(super) const FIRST_START_ATTEMPT: u32 = 3;
-
-/// Version 0.1.3 ignores a record with an unknown outcome, but not one with more digits in its ID.
-/// So a run that was held too long is stored as `lost`, with these digits before the attempt.
+/// The stored format has no word for a run that was held too long. Such a run is stored as `lost`,
+/// with these digits before the attempt.
 const HELD_TOO_LONG: (JobOutcome, &str) = (JobOutcome::Failed(JobFailure::HeldTooLong), "01");
 
 /// The outcomes without a number, and their stored names.

@@ -15,7 +15,7 @@ use futures_util::future::{join, select, try_join_all};
 
 use super::event::{JobEvent, JobFailure, JobOutcome};
 use super::no_result::ReportOptions;
-use super::record::{FAILURE, FIRST_START_ATTEMPT, Record, Records, START, SUCCESS, owner_with};
+use super::record::{FAILURE, Record, Records, START, SUCCESS, owner_with};
 use crate::api::lock::DistributedLock;
 use crate::api::locks::SHUTDOWN_LIMIT;
 use crate::backend::kit::Backoff;
@@ -214,14 +214,11 @@ impl Writer {
         }
         let write = async {
             // After a conflict with another writer, a skip gives up, but a start retries.
-            let is_written = self
-                .swap(START, stored_at(START), record, FIRST_START_ATTEMPT)
-                .await?;
+            let is_written = self.swap(START, stored_at(START), record, 0).await?;
             if is_written || is_skip {
                 return Ok(is_written);
             }
-            for retry in 1..ATTEMPTS {
-                let attempt = FIRST_START_ATTEMPT.saturating_add(retry);
+            for attempt in 1..ATTEMPTS {
                 let stored = self.read(START).await?;
                 if self.swap(START, stored.as_ref(), record, attempt).await? {
                     return Ok(true);

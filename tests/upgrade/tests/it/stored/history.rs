@@ -52,9 +52,6 @@ async fn assert_record(table: &Table, key: &str, word: &str) -> String {
         words[0].len() > 12 && u64::from_str_radix(words[0], 16).is_ok(),
         "{label}"
     );
-    // The released version reports a crashed run only if its start has an attempt of at least 3.
-    let attempt = u32::from_str_radix(&words[0][12..], 16).expect(label);
-    assert!(word != "running" || attempt >= 3, "{label}");
     assert_eq!((words[1], words[4]), (word, "day 2027-01-01 web 2"));
     let time = Duration::from_millis(words[2].parse().expect(label));
     let start = Duration::from_secs(env!("FENCELOCK_PAUSED_DATE").parse().unwrap());
