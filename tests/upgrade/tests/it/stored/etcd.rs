@@ -1,12 +1,14 @@
 //! etcd format 1, written and read with etcdctl.
 
-use fencelock::{EtcdBackend, LockBackend};
+use std::time::UNIX_EPOCH;
+
+use fencelock::{EtcdBackend, LockBackend, Locks};
 use lock_testkit::server::EtcdServer;
 use serde_json::Value;
 use tokio::time::timeout;
 
 use super::{RELEASED, TODAY, TOKEN, assert_held, attempt, key, release};
-use crate::SOON;
+use crate::{SOON, TTL};
 
 pub(super) async fn start() -> Option<(EtcdServer, EtcdBackend)> {
     let server = EtcdServer::is_here().then(EtcdServer::start)?;
@@ -78,6 +80,30 @@ async fn a_semaphore_has_a_slot_for_the_holder_of_each_version() {
     put(&server, "/locks/k/fencelock-0", 2, RELEASED, TOKEN);
     assert_eq!(attempt(&backend, "k", 2).await, Some(TOKEN));
     assert_written(&server, "/locks/k/fencelock-1", 2, TOKEN);
+}
+
+/// Version 0.2.0 added `until=`, which counts only if etcd has elected a leader since the write.
+#[tokio::test]
+async fn a_kept_lock_ends_at_its_recorded_time() {
+    let Some((server, backend)) = start().await else {
+        return;
+    };
+    let now = UNIX_EPOCH.elapsed().unwrap().as_secs();
+    for (name, until, is_free) in [("over", now - 1, true), ("kept", now + 600, false)] {
+        let lease = format!("--lease={}", lease(&server));
+        let fields = format!("ttl=600 term=1 tokens=1 first=0 fixed=false until={until}");
+        let value = format!("fencelock limit=1 owner={RELEASED}\n{fields}");
+        server.cli(&["put", &lease, &format!("/locks/{name}/fencelock-0"), &value]);
+        assert_eq!(attempt(&backend, name, 1).await.is_some(), is_free);
+    }
+
+    let guard = Locks::new(backend).lock("k").acquire().await.unwrap();
+    guard.keep_for(TTL).await.unwrap();
+    let value = server.cli(&["get", "--print-value-only", "/locks/k/fencelock-0"]);
+    let mut fields = value.split_whitespace();
+    let until = fields.find_map(|field| field.strip_prefix("until="));
+    let until: u64 = until.expect(&value).parse().unwrap();
+    assert!(until.abs_diff(now + 600) < 300, "{value}");
 }
 
 #[cfg(feature = "calendar")]

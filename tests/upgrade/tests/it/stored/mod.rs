@@ -15,6 +15,7 @@ mod history;
 mod jobs;
 #[cfg(feature = "kubernetes")]
 mod leases;
+mod markers;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 #[cfg(feature = "mysql")]
