@@ -149,6 +149,42 @@ tracing-subscriber = { version = "*", default-features = false, features = ["fmt
 TOML
 }
 
+# describe_api FOLDER: writes rustdoc's JSON for the crates of the current directory there.
+describe_api() {
+    RUSTDOC=$work/rustdoc cargo doc --quiet --locked --workspace --lib --no-deps --all-features
+    mkdir "$1"
+    mv "$CARGO_TARGET_DIR"/doc/*.json "$1"
+}
+
+# The breaks of the API since the last release are exactly those in .ci/breaks.txt.
+api() {
+    local crates crate status
+    require_commit "$last_release"
+    PATH=$(scripts/server cargo-semver-checks=0.52):$PATH
+    # The JSON format is unstable. For the whole build, this variable would rebuild the dependencies.
+    printf '#!/bin/sh\nRUSTC_BOOTSTRAP=1 exec rustdoc "$@" %s\n' \
+        '-Zunstable-options --output-format=json --document-private-items --document-hidden-items --cap-lints=allow' \
+        >"$work/rustdoc"
+    chmod +x "$work/rustdoc"
+    mkdir "$work/release"
+    git archive "$last_release" | tar -x -C "$work/release"
+    (cd "$work/release" && describe_api "$work/released_api")
+    describe_api "$work/api"
+    crates=$(query '$ours[] | select(.publish != []) | .targets[] | select(.kind == ["lib"]) | .name')
+    for crate in $crates; do
+        # The tool would allow any break in a new minor version of 0.x.
+        status=0
+        cargo semver-checks --release-type minor --baseline-rustdoc "$work/released_api/$crate.json" \
+            --current-rustdoc "$work/api/$crate.json" >"$work/report" || status=$?
+        [[ $status == 0 ]] || grep -q '^--- failure' "$work/report" || die "cannot compare the API of $crate"
+        # Each break, without its position in the sources.
+        awk -v crate="$crate" '/^--- / { lint = $3 } /^Failed in:/ { on = 1; next } !NF { on = 0 }
+            on { sub(/,? (previously )?(in|at) (file )?[^ ]+:[0-9]+$/, ""); $1 = $1; print crate, lint, $0 }' "$work/report"
+    done >"$work/breaks"
+    diff <(grep -v '^#' .ci/breaks.txt | sort -u) <(sort -u "$work/breaks") ||
+        die 'list each deliberate break in .ci/breaks.txt, and undo the others'
+}
+
 examples() {
     cargo run --quiet --locked -p quickstart --example quickstart
     cargo run --quiet --locked --example quickstart
