@@ -146,10 +146,9 @@ impl Backlog {
                     let text = &call.request.text;
                     prepares = !self.prepared.contains(&text.hash) && preparing.insert(text.hash);
                     if prepares {
-                        let name = text.name(preamble);
-                        statements.push(prepare_if_missing(&name, &text.prepare(preamble)));
+                        statements.push(prepare_if_missing(&text.name(), &text.prepare()));
                     }
-                    statements.push(text.execute(preamble, &call.request.arguments));
+                    statements.push(text.execute(&call.request.arguments));
                 }
                 Work::Call(Call { request, .. }) => {
                     statements.push(request.text.with_arguments(preamble, &request.arguments));

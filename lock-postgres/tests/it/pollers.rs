@@ -382,7 +382,6 @@ async fn a_candidate_that_polls_gets_no_place() {
     assert_eq!(busy(&scene.poller().await, request).await.place, None);
 }
 
-/// Behind a pooler, version 0.1.4 ignores the queue as `without_wakeups` does.
 #[tokio::test]
 async fn a_poller_and_a_process_that_ignores_the_queue_do_not_starve_each_other() {
     for server in [PostgresServer::start(), unmigrated_server()] {

@@ -7,7 +7,7 @@ CREATE TABLE paused (name text);
 -- The file of the running statement. Only `EXECUTE` has that name, and the others have its text.
 CREATE FUNCTION statement_name() RETURNS text LANGUAGE sql AS $$
   SELECT CASE
-    WHEN query ~ 'EXECUTE fencelock_' THEN substring(query FROM 'EXECUTE fencelock_([a-z_]+)_\d')
+    WHEN query ~ 'EXECUTE fencelock_' THEN substring(query FROM 'EXECUTE fencelock_(\w+)_')
     WHEN query ~ '\*/ +INSERT' THEN 'grant'
     WHEN query ~ 'reply AS \( *UPDATE.*at_most' THEN 'free'
     WHEN query ~ 'reply AS \( *UPDATE.*pg_notify' THEN 'free_uncontended'
