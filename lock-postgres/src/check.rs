@@ -312,7 +312,7 @@ impl PostgresBackend {
         let token = token.get().try_into().unwrap_or(-1);
         let (key, idle) = (check.lock.key(), check.idle_milliseconds());
         let database = &self.store.database;
-        let text = database.text(&statement::CHECKED, Layout::Unmigrated);
+        let text = database.texts.get(&statement::CHECKED, Layout::Unmigrated);
         text.with_arguments(Preamble::None, &[key.into(), Number(token), Number(idle)])
     }
 }

@@ -1,6 +1,5 @@
 //! Chooses the connection and the SQL text with which a statement runs.
 
-use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use lock_core::backend::BackendError;
@@ -11,7 +10,7 @@ use crate::error::{Failure, code};
 use crate::recovery::{Recovery, Status};
 use crate::request::Request;
 use crate::row::Row;
-use crate::statement::{Argument, Layout, Statement, TableName, Text};
+use crate::statement::{self, Argument, Layout, Statement, TableName, Text, Texts};
 
 /// How many times a request waits for a locked row, for 50 ms each time. Other clients of the lock
 /// keep its row locked until they have committed, which takes longer on a slow disk or a busy
@@ -21,7 +20,11 @@ pub(crate) const WAITS: u32 = 30;
 /// The lock table, and the connections to it.
 pub(crate) struct Database {
     pub(crate) connections: Arc<Connections>,
+    /// The table as the application has named it, which may be without a schema.
     pub(crate) table: TableName,
+    /// The text that looks for `table`.
+    search: Arc<Text>,
+    pub(crate) texts: Arc<Texts>,
     pub(crate) recovery: Arc<Recovery>,
     state: Mutex<State>,
 }
@@ -32,7 +35,6 @@ struct State {
     layout: Option<Layout>,
     /// Whether the table was once found to be the only one, or to be named by its schema.
     is_unambiguous: bool,
-    texts: HashMap<((&'static str, bool), Layout), Arc<Text>>,
 }
 
 impl Database {
@@ -41,8 +43,12 @@ impl Database {
         table: TableName,
         pause: RecoveryPause,
     ) -> Self {
+        let texts = Arc::new(Texts::new(table.clone()));
+        let server = connections.server.clone();
         Self {
-            recovery: Arc::new(Recovery::new(pause, connections.server.clone(), &table)),
+            recovery: Arc::new(Recovery::new(pause, server, Arc::clone(&texts))),
+            search: Arc::new(statement::TABLES.text(&table, Layout::Unmigrated)),
+            texts,
             connections,
             table,
             state: Mutex::default(),
@@ -75,10 +81,10 @@ impl Database {
         self.state().is_unambiguous = true;
     }
 
-    pub(crate) fn text(&self, statement: &'static Statement, layout: Layout) -> Arc<Text> {
-        let mut state = self.state();
-        let text = state.texts.entry((statement.id(), layout));
-        Arc::clone(text.or_insert_with(|| Arc::new(statement.text(&self.table, layout))))
+    /// Returns the rows of `sql/tables.sql`.
+    pub(crate) async fn list_tables(&self) -> Result<Vec<Row>, Failure> {
+        let request = Request::new(Arc::clone(&self.search), Vec::new());
+        self.send(Route::Any, Arc::new(request)).await
     }
 
     /// Runs a statement for the known layout. Those for an unmigrated table are safe on any table.
@@ -89,7 +95,7 @@ impl Database {
         arguments: Vec<Argument>,
     ) -> Result<Vec<Row>, Failure> {
         let layout = self.known_layout().unwrap_or(Layout::Unmigrated);
-        let request = Request::new(self.text(statement, layout), arguments);
+        let request = Request::new(self.texts.get(statement, layout), arguments);
         let rows = self.send(route, Arc::new(request)).await;
         rows.map_err(|failure| {
             if failure.has_code(code::UNDEFINED_TABLE) {

@@ -6,6 +6,7 @@ use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 
 /// The SQLSTATE codes that this crate reacts to.
 pub(crate) mod code {
+    pub(crate) const NOT_SUPPORTED: &str = "0A000";
     pub(crate) const READ_ONLY: &str = "25006";
     pub(crate) const UNKNOWN_STATEMENT: &str = "26000";
     pub(crate) const INVALID_AUTHORIZATION: &str = "28000";
@@ -130,12 +131,10 @@ pub(crate) fn explain_failed_renewal(failure: Failure) -> BackendError {
     error
 }
 
-/// How tokio-postgres describes a session that is read-only.
-pub(crate) const NO_WRITES: &str = "database does not allow writes";
-
 /// The error if a login yields a read-only session. A failover may make the server writable.
 pub(crate) fn read_only(servers: impl Display) -> BackendError {
-    BackendError::transient(format!("cannot connect to {servers}: {NO_WRITES}")).with_advice(
+    let text = format!("cannot connect to {servers}: database does not allow writes");
+    BackendError::transient(text).with_advice(
         "check that the URL names the primary and not only a standby, that the primary runs, and \
          that default_transaction_read_only is off",
     )

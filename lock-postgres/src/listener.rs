@@ -389,7 +389,7 @@ impl Receiver {
 }
 
 async fn is_same_database(session: &Session, locks: &Database) -> Result<bool, Failure> {
-    let text = locks.text(&statement::IDENTITY, Layout::Unmigrated);
+    let text = locks.texts.get(&statement::IDENTITY, Layout::Unmigrated);
     let ours = session
         .run(Arc::new(Request::new(text, Vec::new())))
         .await?;

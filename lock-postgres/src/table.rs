@@ -23,7 +23,7 @@ use crate::connections::Route;
 use crate::database::Database;
 use crate::driver::LOGIN_TIMEOUT;
 use crate::error::{Failure, code};
-use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout};
+use crate::statement::{self, HAS_CHOSEN_SCHEMA, Layout, TableName};
 
 pub(crate) const TABLE: &str = concat!(
     "DO $table$ BEGIN\n",
@@ -97,12 +97,15 @@ impl Database {
     }
 
     async fn find(&self) -> Result<Choice, BackendError> {
-        let rows = self.run(Route::Any, &statement::TABLES, Vec::new()).await;
+        let rows = self.list_tables().await;
         let rows = rows.map_err(|failure| match BackendError::from(failure) {
             error if error.may_have_been_applied() => BackendError::transient(error.to_string()),
             error => error,
         })?;
-        let choice = choose(&rows, self.table.schema())?;
+        let current = self.texts.table();
+        let in_use = current.schema().filter(|_| self.is_unambiguous());
+        let choice = choose(&rows, self.table.schema(), in_use)?;
+        self.texts.set_table(choice.table.clone());
         if choice.ambiguity.is_none() {
             self.note_unambiguous();
         }
@@ -128,7 +131,7 @@ impl Database {
                ) THEN {TABLE}; EXECUTE $migration${MIGRATION}$migration$; END IF;
              END $create$"
         );
-        let created = self.change(&create, "TABLE").await;
+        let created = self.change(&self.table, &create, "TABLE").await;
         // Another client may have created the table at the same time.
         let choice = self.find().await.or_else(|error| created.and(Err(error)))?;
         if choice.has_several {
@@ -143,18 +146,24 @@ impl Database {
 
     pub(crate) async fn migrate(&self) -> Result<(), BackendError> {
         if self.create_table().await? == Layout::Unmigrated {
-            self.change(MIGRATION, "MIGRATION").await?;
+            self.change(&self.texts.table(), MIGRATION, "MIGRATION")
+                .await?;
             self.examine().await?;
         }
         Ok(())
     }
 
-    /// Runs `statement` in the table's schema. `item` is the constant or the method that a
+    /// Runs `statement` in the schema of `table`. `item` is the constant or the method that a
     /// permission error recommends.
-    async fn change(&self, statement: &str, item: &str) -> Result<(), BackendError> {
+    async fn change(
+        &self,
+        table: &TableName,
+        statement: &str,
+        item: &str,
+    ) -> Result<(), BackendError> {
         // Each statement must see what other transactions have committed before it.
         let mut text = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; ".to_owned();
-        if let Some(path) = self.table.search_path() {
+        if let Some(path) = table.search_path() {
             text = format!("{text}SELECT set_config('search_path', {path}, true); ");
         }
         let (message, advice) = match self.execute(text + statement).await {
@@ -228,7 +237,7 @@ mod tests {
     /// because a prepared statement that has all its locks does not refresh the cache.
     #[tokio::test]
     async fn a_table_that_was_just_created_is_not_taken_for_one_in_another_schema() {
-        use crate::statement::{Preamble, TableName};
+        use crate::statement::Preamble;
 
         let server = PostgresServer::start();
         let connected = tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await;

@@ -8,7 +8,7 @@ use tokio_postgres::error::{DbError, Severity};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Error};
 
-use crate::error::{Failure, NO_WRITES, ServerError, read_only};
+use crate::error::{Failure, ServerError};
 use crate::row::{Row, Value};
 
 /// Runs one statement. The client does not log its text.
@@ -83,12 +83,6 @@ pub(super) fn connect_failed(
     error: Error,
     has_new_credentials: bool,
 ) -> BackendError {
-    if error
-        .source()
-        .is_some_and(|source| source.to_string() == NO_WRITES)
-    {
-        return read_only(servers).with_source(error);
-    }
     let kind = match (error.as_db_error(), error.source()) {
         (Some(answer), _) => server_error(answer).kind_at_login(has_new_credentials),
         // A network error may go away. A wrong setting, such as a missing password, does not.

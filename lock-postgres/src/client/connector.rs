@@ -22,9 +22,11 @@ use tokio_postgres::{Client, Config, Error, NoTls, Socket};
 
 use super::answers::{cause, connect_failed, is_about_tls};
 use super::connection::{ClientConnection, Messages};
+use super::writable::is_writable;
 use super::{direct, hosts, tls};
 use crate::driver::{CONNECT_TIMEOUT, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
-use crate::error::code;
+use crate::error::{code, read_only};
+use crate::statement::{Login, READ_ONLY_CHECKS};
 use crate::url::{Mode, PasswordFile, Settings};
 
 /// How long a connection may be idle before TCP sends keepalive probes, unless the URL says
@@ -209,10 +211,13 @@ impl Connector {
         host.target_session_attrs(TargetSessionAttrs::Any);
         let (client, messages) = self.open_host(&host).await?;
         let connection = ClientConnection::start(client, messages, Box::new(|_, _| {}));
-        let connection = direct::set_up(connection).await?;
-        let query = "SELECT date_part('epoch', pg_postmaster_start_time())::text \
-                     WHERE current_setting('transaction_read_only') = 'off'";
-        let row = connection.query(query).await?.pop();
+        let connection = direct::set_up(connection, self.login()).await?;
+        let [_, is_read_only] = READ_ONLY_CHECKS;
+        let query = format!(
+            "SELECT date_part('epoch', pg_postmaster_start_time())::text \
+             WHERE ({is_read_only}) = 'off'"
+        );
+        let row = connection.query(&query).await?.pop();
         Ok(row.and_then(|row| row.text(0).map(str::to_owned)))
     }
 
@@ -237,7 +242,7 @@ impl Connector {
             address.connect_timeout(self.login_timeout.step());
         }
         let login = async {
-            let mut error = match (self.connect)(address.clone())?.await {
+            let mut error = match self.log_in_once(address.clone()).await? {
                 Ok(opened) => return Ok(opened),
                 Err(error) => error,
             };
@@ -250,7 +255,7 @@ impl Connector {
                 .is_some_and(|it| it.code() == code::INVALID_AUTHORIZATION);
             if let Some(mode) = self.second_mode.filter(|_| is_rejected && !is_socket) {
                 address.ssl_mode(mode);
-                error = match (self.connect)(address)?.await {
+                error = match self.log_in_once(address).await? {
                     Ok(opened) => return Ok(opened),
                     Err(error) => error,
                 };
@@ -267,6 +272,28 @@ impl Connector {
         };
         let timed_out = |limit| self.no_answer(limit);
         self.login_timeout.run(login, timed_out).await
+    }
+
+    /// Logs in with one TLS mode. After the inner error, another mode may work.
+    async fn log_in_once(
+        &self,
+        mut address: Config,
+    ) -> Result<Result<Opened, Error>, BackendError> {
+        let needs_writes = address.get_target_session_attrs() == TargetSessionAttrs::ReadWrite;
+        address.target_session_attrs(TargetSessionAttrs::Any);
+        let (client, mut messages) = match (self.connect)(address)?.await {
+            Ok(opened) if needs_writes => opened,
+            result => return Ok(result),
+        };
+        match is_writable(&client, &mut messages).await {
+            Ok(true) => Ok(Ok((client, messages))),
+            Ok(false) => Err(read_only(self)),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    fn login(&self) -> Login {
+        Login::new(self.config.get_options())
     }
 
     /// Applies a timeout to a step before or after the login.
@@ -326,7 +353,8 @@ impl Driver for Connector {
         let login = self.first_to_answer(&hosts, open);
         let (index, (client, messages)) = self.pauses.run(self, login).await?;
         self.last_host.store(index, Ordering::Relaxed);
-        let set_up = direct::set_up(ClientConnection::start(client, messages, on_message));
+        let connection = ClientConnection::start(client, messages, on_message);
+        let set_up = direct::set_up(connection, self.login());
         let failed = |failure| self.cannot_connect(&BackendError::from(failure));
         self.in_time(set_up.map(|result| result.map_err(failed)))
             .await

@@ -17,7 +17,7 @@ use crate::driver::{Call, Connection};
 use crate::error::Failure;
 use crate::row::Row;
 use crate::serial::{Serial, Wire as _};
-use crate::statement::{Argument, Preamble, Text, tagged};
+use crate::statement::{Argument, Login, Preamble, Text, tagged};
 
 /// Whether the user may call the functions that a parked attempt needs.
 const HAS_ADVISORY_LOCKS: &str = include_str!("../sql/parts/has_advisory_locks.sql");
@@ -33,9 +33,10 @@ struct Direct {
 }
 
 /// Configures the session if there is no pooler. Otherwise, returns a connection that has one
-/// request in flight.
+/// request in flight, and restores `login` in each transaction.
 pub(super) async fn set_up(
     mut connection: ClientConnection,
+    login: Login,
 ) -> Result<Box<dyn Connection>, Failure> {
     // By default, the server replans each statement for its first five runs, which takes longer
     // than running it. No plan benefits from the argument values. Sequential scans are disabled
@@ -61,7 +62,11 @@ pub(super) async fn set_up(
     // Behind a pooler, a row can be the reply to another client.
     let mut rows = reply.results.iter().flatten();
     let Some(row) = rows.find(|row| row.number(1) == Some(process.into())) else {
-        return Ok(Box::new(Serial::start(connection, sent.elapsed())));
+        return Ok(Box::new(Serial::start(
+            connection,
+            sent.elapsed(),
+            Some(login),
+        )));
     };
     Ok(Box::new(Direct {
         connection,

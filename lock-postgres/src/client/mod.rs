@@ -8,6 +8,7 @@ mod hosts;
 mod pooled;
 mod pooler;
 mod tls;
+mod writable;
 
 pub(crate) use self::answers::{failure, query};
 pub(crate) use self::connector::Connector;

@@ -29,7 +29,7 @@ use crate::database::WAITS;
 use crate::error::{Failure, unexpected_answer};
 use crate::request::Request;
 use crate::row::Row;
-use crate::statement::{self, Argument, Layout, TableName, Text};
+use crate::statement::{self, Argument, Layout, Texts};
 
 /// What an operator can do about a server that is not covered.
 pub(crate) const UNCOVERED_ADVICE: &str = "let the user call pg_current_wal_lsn, pg_walfile_name, \
@@ -40,7 +40,7 @@ pub(crate) const UNCOVERED_ADVICE: &str = "let the user call pg_current_wal_lsn,
 pub(crate) struct Recovery {
     pub(crate) setting: RecoveryPause,
     server: Server,
-    text: Arc<Text>,
+    texts: Arc<Texts>,
     last_inspection: Mutex<Option<Inspection>>,
     /// The time of the last grant or renewal.
     last_use: Mutex<Option<Moment>>,
@@ -79,11 +79,11 @@ impl Inspection {
 }
 
 impl Recovery {
-    pub(crate) fn new(setting: RecoveryPause, server: Server, table: &TableName) -> Self {
+    pub(crate) fn new(setting: RecoveryPause, server: Server, texts: Arc<Texts>) -> Self {
         Self {
             setting,
             server,
-            text: Arc::new(statement::RECOVERY.text(table, Layout::Unmigrated)),
+            texts,
             last_inspection: Mutex::default(),
             last_use: Mutex::default(),
             used: Notify::new(),
@@ -190,7 +190,8 @@ impl Recovery {
         };
         let lifetime = RecoveryPause::MARKER_LIFETIME;
         let arguments = vec![Argument::Bytes(marker), age.into(), lifetime.into()];
-        Request::new(Arc::clone(&self.text), arguments)
+        let text = self.texts.get(&statement::RECOVERY, Layout::Unmigrated);
+        Request::new(text, arguments)
     }
 
     fn decide(&self, rows: &[Row]) -> Result<Inspection, Failure> {

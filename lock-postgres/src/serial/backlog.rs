@@ -6,7 +6,8 @@
 //! ```
 //!
 //! `BEGIN; COMMIT` commits the call before it, so each call has its own transaction, row locks and
-//! settings. A pooler sees one request with one `ReadyForQuery`.
+//! settings. A pooler sees one request with one `ReadyForQuery`. If other clients share the
+//! session, each call has the statements of [`Login::begin`] in front.
 //!
 //! The invariant: a call gets its rows only if the reply shows its commit, and it is sent again
 //! only if the reply shows that it has not run.
@@ -26,7 +27,7 @@ use crate::driver::Call;
 use crate::error::{Failure, code};
 use crate::request::foreign_reply;
 use crate::row::Row;
-use crate::statement::{Preamble, tagged};
+use crate::statement::{Login, Preamble, tagged};
 
 /// The statements that commit a call. The last call is committed by the end of the request.
 const SEPARATOR: [&str; 2] = ["BEGIN", "COMMIT"];
@@ -74,6 +75,8 @@ pub(super) struct Backlog {
     in_flight: VecDeque<Sent>,
     /// The hashes of the statements that the next session probably has.
     prepared: HashSet<u64>,
+    /// `None` if no other client can use the session.
+    login: Option<Login>,
 }
 
 /// The part of a request that belongs to one caller.
@@ -88,6 +91,13 @@ struct Sent {
 }
 
 impl Backlog {
+    pub(super) fn new(login: Option<Login>) -> Self {
+        Self {
+            login,
+            ..Self::default()
+        }
+    }
+
     pub(super) fn is_empty(&self) -> bool {
         self.renewals.is_empty() && self.others.is_empty()
     }
@@ -130,7 +140,6 @@ impl Backlog {
     /// Returns the text of the next request, with up to `limit` calls, or `None` if all callers
     /// have gone. Its reply must be passed to [`receive`](Self::receive).
     pub(super) fn next_request(&mut self, limit: usize) -> Option<String> {
-        let preamble = Preamble::LimitWaits;
         let mut calls = self.next_calls(limit).into_iter();
         let mut preparing = HashSet::new();
         let mut request = Vec::new();
@@ -140,9 +149,7 @@ impl Backlog {
             match &waiting.work {
                 Work::Text(text) => statements.push(text.clone()),
                 Work::Call(call) if call.is_by_name => {
-                    if call.is_renewal {
-                        statements.push(LIMIT_WAIT_FOR_TABLE.to_owned());
-                    }
+                    statements = begin_call(self.login.as_ref(), call.is_renewal);
                     let text = &call.request.text;
                     prepares = !self.prepared.contains(&text.hash) && preparing.insert(text.hash);
                     if prepares {
@@ -151,6 +158,8 @@ impl Backlog {
                     statements.push(text.execute(&call.request.arguments));
                 }
                 Work::Call(Call { request, .. }) => {
+                    let login = self.login.as_ref();
+                    let preamble = login.map_or(Preamble::LimitWaits, Preamble::Restore);
                     statements.push(request.text.with_arguments(preamble, &request.arguments));
                 }
             }
@@ -211,9 +220,18 @@ impl Backlog {
             responses.push((part.waiting.caller, response));
         }
 
-        let Some(failure) = failure else {
+        let Some(mut failure) = failure else {
             return (responses, Health::Usable);
         };
+        // A standby rejects the first statement of `Login::begin` with a code that is not specific.
+        if let Failure::Refused(error) = &mut failure
+            && error.code == code::NOT_SUPPORTED
+            && self.login.is_some()
+            && results.is_empty()
+            && sent.front().is_some_and(|part| part.call_index > 0)
+        {
+            code::READ_ONLY.clone_into(&mut error.code);
+        }
         let is_in_separator = sent
             .front()
             .is_some_and(|part| results.len() > part.call_index);
@@ -259,6 +277,16 @@ fn health_after(failure: &Failure, is_in_separator: bool) -> Health {
         Failure::OutOfStep(_) => Health::OutOfStep,
         Failure::NotSent | Failure::Other(_) => Health::Closed,
     }
+}
+
+/// The statements in front of a call by name.
+fn begin_call(login: Option<&Login>, is_renewal: bool) -> Vec<String> {
+    let limit = is_renewal.then(|| LIMIT_WAIT_FOR_TABLE.to_owned());
+    login
+        .into_iter()
+        .flat_map(Login::begin)
+        .chain(limit)
+        .collect()
 }
 
 /// A statement that runs `prepare`, unless the session has a prepared statement called `name`.

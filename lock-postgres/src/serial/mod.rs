@@ -31,6 +31,7 @@ use self::round_trips::RoundTrips;
 use crate::driver::{Call, Connection};
 use crate::error::Failure;
 use crate::row::Row;
+use crate::statement::Login;
 
 /// A client library's connection, in the simple query protocol.
 pub(crate) trait Wire: Send + 'static {
@@ -45,6 +46,7 @@ pub(crate) trait Wire: Send + 'static {
 pub(crate) struct Serial {
     queue: mpsc::UnboundedSender<Waiting>,
     shared: Arc<Shared>,
+    login: Option<Login>,
     /// Ends the task when it is dropped.
     _alive: oneshot::Sender<Infallible>,
 }
@@ -65,14 +67,14 @@ struct Task {
 
 impl Serial {
     /// Starts the task on the current runtime. No round trip is known to be faster than
-    /// `round_trip`.
-    pub(crate) fn start(wire: impl Wire, round_trip: Duration) -> Self {
+    /// `round_trip`. `login` is `None` if no other client can use the session.
+    pub(crate) fn start(wire: impl Wire, round_trip: Duration, login: Option<Login>) -> Self {
         let (queue, receiver) = mpsc::unbounded_channel();
         let (_alive, dropped) = oneshot::channel();
         let shared = Arc::<Shared>::default();
         let mut task = Task {
             queue: receiver,
-            backlog: Backlog::default(),
+            backlog: Backlog::new(login.clone()),
             shared: Arc::clone(&shared),
         };
         Handle::current().spawn(boxed(async move {
@@ -85,6 +87,7 @@ impl Serial {
         Self {
             queue,
             shared,
+            login,
             _alive,
         }
     }
@@ -159,7 +162,9 @@ impl Connection for Serial {
     }
 
     async fn execute(&self, text: &str) -> Result<(), Failure> {
-        self.query(text).await.map(drop)
+        let mut statements = Vec::from_iter(self.login.iter().flat_map(Login::begin));
+        statements.push(text.to_owned());
+        self.query(&statements.join("; ")).await.map(drop)
     }
 
     async fn call(&self, call: Call) -> Result<Vec<Row>, Failure> {

@@ -56,6 +56,10 @@ impl PostgresBackend {
     /// latency is in the range of seconds, this can delay renewals. [`connect`](Self::connect) has
     /// no such limit.
     ///
+    /// Behind a pooler, the backend ignores a `SET search_path` or `SET ROLE` in `after_connect`,
+    /// because it cannot tell that from the `SET` of another client. Call
+    /// [`with_schema`](Self::with_schema) instead.
+    ///
     /// PgBouncer has one pool for each user and database. If the application exhausts PgBouncer's
     /// pool, locks are lost. Behind PgBouncer, give the locks a user of their own.
     ///

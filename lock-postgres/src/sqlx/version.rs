@@ -14,7 +14,7 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 
 use super::raw_sql;
-use super::sqlx::postgres::{PgDatabaseError, PgListener, PgRow, PgSeverity};
+use super::sqlx::postgres::{PgConnectOptions, PgDatabaseError, PgListener, PgRow, PgSeverity};
 use super::sqlx::{
     ConnectOptions as _, Either, Error, Executor, PgPool, Postgres, Row as _, Transaction,
 };
@@ -22,7 +22,7 @@ use crate::driver::{Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::{Failure, ServerError, read_only};
 use crate::row::Row;
 use crate::serial::{Reply, Serial, Wire};
-use crate::statement::TableName;
+use crate::statement::{Login, READ_ONLY_CHECKS, TableName};
 use crate::{PostgresBackend, SqlxPool, TransactionSource};
 
 impl SqlxPool for PgPool {
@@ -56,13 +56,22 @@ struct Sibling {
 }
 
 impl Sibling {
+    /// The pool's current options. They always have a name, which [`is_own_session`] needs.
+    fn options(&self) -> PgConnectOptions {
+        let options = self.pool.connect_options();
+        let name = options
+            .get_application_name()
+            .filter(|name| !name.is_empty());
+        let named = (*options)
+            .clone()
+            .application_name(name.unwrap_or("fencelock"));
+        // The text of a statement contains owners.
+        named.disable_statement_logging()
+    }
+
     /// Each connection is a `PgListener`, because only a listener notices that an idle connection
     /// was closed.
-    async fn connect(&self) -> Result<PgListener, Error> {
-        // The text of a statement contains owners.
-        let options = (*self.pool.connect_options())
-            .clone()
-            .disable_statement_logging();
+    async fn connect(&self, options: PgConnectOptions) -> Result<PgListener, Error> {
         let pool = self
             .pool
             .options()
@@ -88,9 +97,10 @@ impl Driver for Sibling {
     async fn open(&self, on_message: OnMessage) -> Result<Box<dyn Connection>, BackendError> {
         let transient =
             |why: &dyn fmt::Display| self.cannot_connect(BackendErrorKind::Transient, why);
+        let options = self.options();
         let listener = self
             .login_timeout
-            .run(self.connect(), |_| Error::PoolTimedOut)
+            .run(self.connect(options.clone()), |_| Error::PoolTimedOut)
             .await
             .map_err(|error| match (server_error(&error), error) {
                 (Some(it), _) => self
@@ -111,19 +121,38 @@ impl Driver for Sibling {
             listener: Some(listener),
             on_message,
         };
-        // The next query measures the round trip.
-        let connection = Serial::start(owned, Duration::MAX);
-        let shown = timeout(
-            LOGIN_TIMEOUT,
-            connection.query("SHOW transaction_read_only"),
-        );
-        let shown = shown.await.map_err(|error| transient(&error))?;
-        let shown = shown.map_err(|failure| transient(&BackendError::from(failure)))?;
-        if shown.first().and_then(|row| row.text(0)) == Some("on") {
-            return Err(read_only(self));
+        let set_up = timeout(LOGIN_TIMEOUT, set_up(owned, &options)).await;
+        match set_up.map_err(|error| transient(&error))? {
+            Ok(Some(connection)) => Ok(Box::new(connection)),
+            Ok(None) => Err(read_only(self)),
+            Err(failure) => Err(transient(&BackendError::from(failure))),
         }
-        Ok(Box::new(connection))
     }
+}
+
+/// Starts the task of a new connection. Returns `None` if the server rejects writes.
+async fn set_up(mut owned: Owned, options: &PgConnectOptions) -> Result<Option<Serial>, Failure> {
+    let is_shared = !is_own_session(&mut owned, options).await?;
+    let login = is_shared.then(|| Login::new(options.get_options()));
+    // The next query measures the round trip.
+    let connection = Serial::start(owned, Duration::MAX, login);
+    for check in READ_ONLY_CHECKS {
+        let rows = connection.query(check).await?;
+        if rows.first().and_then(|row| row.text(0)) != Some("on") {
+            return Ok(Some(connection));
+        }
+    }
+    Ok(None)
+}
+
+/// Whether the session was started by this login, so that only the pool's `after_connect` can have
+/// changed its settings. A pooler logs in by itself, and applies a client's name with `SET`.
+async fn is_own_session(owned: &mut Owned, options: &PgConnectOptions) -> Result<bool, Failure> {
+    let query = "SELECT name FROM set_config('application_name', NULL, true) AS name";
+    let reply = owned.send(query).await;
+    let name_at_login = reply.results.iter().flatten().find_map(|row| row.text(0));
+    let is_own = name_at_login == options.get_application_name();
+    reply.failure.map_or(Ok(is_own), Err)
 }
 
 impl fmt::Display for Sibling {

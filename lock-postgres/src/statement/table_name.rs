@@ -4,7 +4,7 @@
 use lock_core::backend::{BackendError, BackendErrorKind};
 
 /// The table `fencelock` in a schema, or the one that `search_path` finds.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct TableName {
     schema: Option<String>,
 }
@@ -34,20 +34,24 @@ impl TableName {
     /// The argument of `to_regclass`.
     pub(crate) fn literal(&self) -> String {
         match self.quoted_schema() {
-            Some(schema) => format!("E'{schema}.fencelock'"),
+            Some(schema) => string_literal(&format!("{schema}.fencelock")),
             None => "'fencelock'".to_owned(),
         }
     }
 
     /// A `search_path` with only the schema, as a string.
     pub(crate) fn search_path(&self) -> Option<String> {
-        self.quoted_schema().map(|schema| format!("E'{schema}'"))
+        self.quoted_schema().as_deref().map(string_literal)
     }
 
     fn quoted_schema(&self) -> Option<String> {
-        let quoted = format!("\"{}\"", self.schema.as_ref()?.replace('"', "\"\""));
-        Some(escaped(&quoted, r"\x"))
+        let schema = self.schema.as_ref()?;
+        Some(format!("\"{}\"", schema.replace('"', "\"\"")))
     }
+}
+
+pub(super) fn string_literal(text: &str) -> String {
+    format!("E'{}'", escaped(text, r"\x"))
 }
 
 /// Escapes every ASCII character except letters and digits as `prefix` and two hex digits.

@@ -7,13 +7,14 @@ use lock_core::backend::BackendError;
 
 use crate::error::missing_table;
 use crate::row::Row;
-use crate::statement::Layout;
+use crate::statement::{Layout, TableName};
 
 /// The advice on how to select a schema.
 const NAMING: &str = "`?schema=` in the URL, or with `with_schema` if sqlx reads the URL";
 
 /// The table that the statements use.
 pub(super) struct Choice {
+    pub(super) table: TableName,
     pub(super) layout: Layout,
     /// The error for attempts, if other clients may find another table. Held locks can still be
     /// inspected, renewed and released.
@@ -50,13 +51,21 @@ impl<'a> Found<'a> {
     }
 }
 
-/// Judges the rows of `sql/tables.sql`, for a client that has named `schema`.
-pub(super) fn choose(rows: &[Row], schema: Option<&str>) -> Result<Choice, BackendError> {
+/// Judges the rows of `sql/tables.sql`, for a client that has named `schema`. The client keeps the
+/// table in the schema `in_use` while that table exists, because its held locks are there.
+pub(super) fn choose(
+    rows: &[Row],
+    schema: Option<&str>,
+    in_use: Option<&str>,
+) -> Result<Choice, BackendError> {
     let tables: Vec<_> = rows.iter().map(Found::read).collect();
-    let others = tables.iter().filter(|table| !table.is_ours);
-    let others: Vec<_> = others.map(|table| format!("{:?}", table.schema)).collect();
+    let kept = tables.iter().find(|table| Some(table.schema) == in_use);
+    let ours = kept.or(tables.iter().find(|table| table.is_ours));
+    let others = tables.iter().map(|table| table.schema);
+    let others = others.filter(|other| ours.is_none_or(|ours| ours.schema != *other));
+    let others: Vec<_> = others.map(|other| format!("{other:?}")).collect();
     let others = others.join(" and ");
-    let Some(ours) = tables.iter().find(|table| table.is_ours) else {
+    let Some(ours) = ours else {
         return Err(match schema {
             Some(schema) => missing_table(format!("the schema {schema:?} has no table fencelock")),
             None if tables.iter().any(|table| !table.has_chosen_schema) => out_of_reach(&others),
@@ -71,6 +80,7 @@ pub(super) fn choose(rows: &[Row], schema: Option<&str>) -> Result<Choice, Backe
     let is_named = schema.is_some() || ours.has_one_schema;
     let has_several = tables.iter().filter(|table| !table.is_view).count() > 1;
     Ok(Choice {
+        table: TableName::in_schema(ours.schema)?,
         layout: if ours.is_migrated {
             Layout::Migrated
         } else {

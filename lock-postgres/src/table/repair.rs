@@ -37,14 +37,15 @@ impl Database {
     /// A step also fails if another client has just made the same change, which is no error.
     pub(super) async fn repair(&self) -> Result<(), BackendError> {
         let defects = self.defects().await?;
+        let table = self.texts.table();
         if defects.is_exposed
-            && let Err(error) = self.change(REVOKE, "migrate").await
+            && let Err(error) = self.change(&table, REVOKE, "migrate").await
             && self.defects().await?.is_exposed
         {
             return Err(error);
         }
         if defects.lacks_key
-            && let Err(error) = self.change(ADD_KEY, "migrate").await
+            && let Err(error) = self.change(&table, ADD_KEY, "migrate").await
             && self.defects().await?.lacks_key
         {
             return Err(error);

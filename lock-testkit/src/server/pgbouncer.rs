@@ -9,6 +9,9 @@ use super::eventually;
 use super::postgres::{PostgresServer, as_server_user};
 use super::process::{Directory, Port, Process};
 
+/// The default number of sessions for each user and database.
+const SESSIONS: u32 = 20;
+
 /// A pooler that sends each transaction of a client over any of its connections to a server.
 /// Dropping this stops it.
 ///
@@ -37,6 +40,21 @@ impl PgBouncer {
     /// As [`start`](Self::start).
     #[must_use]
     pub fn start_with_password(server: &PostgresServer, password: &str) -> Self {
+        Self::launched(server, password, SESSIONS)
+    }
+
+    /// Starts a pooler with one session for each user, so that a client finds all settings that
+    /// other clients have left.
+    ///
+    /// # Panics
+    ///
+    /// As [`start`](Self::start).
+    #[must_use]
+    pub fn start_with_one_session(server: &PostgresServer) -> Self {
+        Self::launched(server, "", 1)
+    }
+
+    fn launched(server: &PostgresServer, password: &str, sessions: u32) -> Self {
         let method = if password.is_empty() { "trust" } else { "md5" };
         let (directory, port) = (Directory::new(), Port::free());
         let mut settings = format!("[databases]\n* = host=127.0.0.1 port={}\n", server.port());
@@ -44,7 +62,8 @@ impl PgBouncer {
             settings,
             "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\n\
              auth_type = {method}\nauth_file = users\npool_mode = transaction\n\
-             max_client_conn = 1000\ndefault_pool_size = 20\nserver_login_retry = 1\n",
+             max_client_conn = 1000\ndefault_pool_size = {sessions}\nserver_login_retry = 1\n\
+             ignore_startup_parameters = options\n",
             port.number()
         );
         let write = |name: &str, text: &str| {

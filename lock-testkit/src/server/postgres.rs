@@ -174,6 +174,15 @@ impl PostgresServer {
         ]))
     }
 
+    /// Runs a client program of the server's version, such as `pg_dump`, and returns its output.
+    ///
+    /// # Panics
+    ///
+    /// If the program is missing or fails.
+    pub fn run_client(name: &str, arguments: &[&str]) -> String {
+        run(Command::new(program(name)).args(arguments))
+    }
+
     /// Terminates the connections of all clients. They may reconnect immediately.
     ///
     /// # Panics

@@ -133,6 +133,19 @@ fn an_error_after_foreign_rows_does_not_prove_that_a_call_has_not_run() {
 }
 
 #[test]
+fn a_standby_behind_a_pooler_counts_as_a_server_that_rejects_writes() {
+    for (completed, expected) in [(0, code::READ_ONLY), (2, code::NOT_SUPPORTED)] {
+        let mut backlog = Backlog::new(Some(Login::new(None)));
+        let mut client = Client::new(&mut backlog, false);
+        let request = backlog.next_request(MAX_CALLS).unwrap();
+        let rejected = Some(error(code::NOT_SUPPORTED));
+        respond(&mut backlog, reply(&request, completed, rejected));
+        let response = client.response.try_recv().unwrap();
+        assert!(response.is_err_and(|failure| failure.has_code(expected)));
+    }
+}
+
+#[test]
 fn a_call_whose_statement_is_missing_is_retried_once() {
     let mut backlog = warm_backlog();
     let mut client = Client::new(&mut backlog, false);

@@ -4,6 +4,7 @@ mod eager_pooler;
 mod foreign_replies;
 mod serial;
 mod shared_requests;
+mod shared_sessions;
 mod stalls;
 #[cfg(feature = "tls-ring")]
 mod tls;

@@ -51,6 +51,22 @@ async fn locks_work_with_the_hook_of_a_pool_that_is_exhausted() {
 }
 
 #[tokio::test]
+async fn the_settings_of_another_client_of_a_pooler_are_ignored() {
+    let (server, direct) = server_and_client().await;
+    server.sql("CREATE SCHEMA tenant; CREATE ROLE visitor");
+    take(&direct, &key("k"), &owner()).await;
+    let pooler = PgBouncer::start_with_one_session(&server);
+    let neighbour = connect(&pooler.url()).await;
+    let settings =
+        "SET search_path = tenant; SET ROLE visitor; SET default_transaction_read_only = on";
+    neighbour.batch_execute(settings).await.unwrap();
+    let backend = PostgresBackend::from_sqlx(&pool(&pooler.url())).unwrap();
+    backend.migrate().await.unwrap();
+    assert!(backend.inspect(&key("k")).await.unwrap().is_some());
+    round_trip(&backend).await;
+}
+
+#[tokio::test]
 async fn new_connections_have_the_present_options_of_the_pool() {
     let server = unmigrated_server();
     server.set_password("app", "new");
