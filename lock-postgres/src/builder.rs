@@ -31,26 +31,21 @@ use crate::url;
 /// | settings of pools and caches, such as `pgbouncer`, `pipelining` and `statement-cache-capacity` | none |
 /// | `service`, `sslcrl`, `sslpassword`, `require_auth`, `gssencmode=require`, unknown ones | the URL is rejected |
 ///
-/// A URL is also rejected if it repeats `host` or `options`, or if one parameter requires TLS and
-/// another overrides it. Separate several hosts with commas.
+/// As for psql, a `host=` parameter replaces any host before it, so separate several hosts with
+/// commas. A URL is rejected if it repeats `options`, or if one parameter requires TLS and another
+/// overrides it.
 ///
 /// By default, a login times out after 15 s per host. After such a timeout, later logins get more
 /// time. Set `connect_timeout` to use a fixed limit instead.
 ///
 /// # Variables
 ///
-/// `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`, `PGSSLMODE` and the other TLS environment variables
-/// supply the settings that the URL omits.
+/// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE`, `PGPASSWORD`, `PGPASSFILE` or `~/.pgpass`,
+/// `PGSSLMODE` and the other TLS environment variables supply the settings that the URL omits.
 ///
-/// `PGHOST`, `PGPORT`, `PGUSER`, `PGDATABASE` and `PGOPTIONS` apply only to a URL without a host.
-/// Version 0.1.0 of this crate ignores these variables. If newer versions applied them to a URL
-/// with a host, old and new processes could use different lock tables, and would not exclude each
-/// other.
-///
-/// If the URL has a host, the backend ignores `PGHOST`. It rejects the URL if `PGHOSTADDR`,
-/// `PGPORT`, `PGUSER`, `PGDATABASE` or `PGOPTIONS` would make psql use another server, user,
-/// database or schema. The error says what to add to the URL. With `PGSERVICE`, the URL must name
-/// the host, the port, the user, the database and `sslmode`.
+/// `PGHOSTADDR` and `PGOPTIONS` apply only to a URL without a host. A URL with a host is rejected
+/// if they would make psql use another server or schema, and the error says what to add to the URL.
+/// With `PGSERVICE`, the URL must name the host, the port, the user, the database and `sslmode`.
 ///
 /// # TLS
 ///

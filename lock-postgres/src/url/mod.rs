@@ -54,7 +54,7 @@ fn read(url: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Settings
     for (name, value) in parts.address {
         reader.read_parameter(&name, value, url)?;
     }
-    pitfalls::reject(&parts.parameters, reader.has("host"))?;
+    pitfalls::reject(&parts.parameters)?;
     if parts.parameters.iter().any(|(name, _)| name == "port") {
         reader.values.remove("port");
     }
@@ -149,7 +149,7 @@ impl Reader {
             ));
         }
         let value = match (name, self.values.remove(name)) {
-            ("host" | "hostaddr" | "port", Some(first)) => format!("{first},{value}"),
+            ("hostaddr" | "port", Some(first)) => format!("{first},{value}"),
             ("options", Some(first)) => format!("{first} {value}"),
             _ => value,
         };

@@ -1,23 +1,17 @@
-//! Combinations of parameters that have more than one plausible meaning. They select the server,
-//! the table or the encryption, so they are rejected.
+//! Combinations of parameters that have more than one plausible meaning. They select the table or
+//! the encryption, so they are rejected.
 
 use super::Mode;
 use super::parameters::{Treatment, treatment};
 
-/// Fails for the first such combination. `has_host` says whether there is a host before the `?`.
-pub(super) fn reject(parameters: &[(String, Vec<u8>)], has_host: bool) -> Result<(), &'static str> {
+/// Fails for the first such combination.
+pub(super) fn reject(parameters: &[(String, Vec<u8>)]) -> Result<(), &'static str> {
     let values = |usual_name| {
         let named = parameters
             .iter()
             .filter(move |(name, _)| treatment(name, "") == Some(Treatment::Honour(usual_name)));
         named.map(|(_, value)| value.as_slice())
     };
-    if values("host").count().saturating_add(has_host.into()) > 1 {
-        return Err(
-            "it has a `host=` parameter after another host: name the hosts in one place, in the \
-             same order and separated by commas, or keep only the one that has the locks",
-        );
-    }
     // Each `options[name]` is a setting of its own.
     let options = parameters.iter().filter(|(name, _)| name == "options");
     if options.count() > 1 {

@@ -71,9 +71,8 @@ fn split_url(url: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice
     let (hosts, ports): (Vec<_>, Vec<_>) =
         hosts.collect::<Result<Vec<_>, _>>()?.into_iter().unzip();
     add("host", decode(&hosts.join(",")));
-    if ports.iter().any(|port| !port.is_empty()) {
-        add("port", decode(&ports.join(",")));
-    }
+    // As in libpq, several hosts without ports have the default port, and not that of `PGPORT`.
+    add("port", decode(&ports.join(",")));
     parts.address.retain(|(_, value)| !value.is_empty());
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').ok_or("a parameter has no `=`")?;

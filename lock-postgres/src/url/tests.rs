@@ -130,12 +130,38 @@ fn variables_fill_in_a_url_without_a_host() {
 }
 
 #[test]
+fn the_port_the_user_and_the_database_come_from_variables_as_for_psql() {
+    for (url, expected) in [
+        ("postgres://db", "host=db port=1 user=app dbname=shop"),
+        ("host=db,other", "host=db,other port=1 user=app dbname=shop"),
+        ("postgres://db/b", "host=db port=1 user=app dbname=b"),
+        ("postgres://a@db:2/b", "host=db port=2 user=a dbname=b"),
+        // For psql, the comma in a URL gives each host the default port.
+        ("postgres://a@x,y/b", "host=x,y port=, user=a dbname=b"),
+    ] {
+        let settings = read_with(url, "PGPORT=1 PGUSER=app PGDATABASE=shop");
+        assert_eq!(settings.unwrap().config, config(expected), "{url}");
+    }
+}
+
+#[test]
+fn the_last_host_parameter_replaces_other_hosts_as_for_psql() {
+    for (url, expected) in [
+        (
+            "postgres://app@localhost/shop?host=/cloudsql/project:region:db",
+            "host=/cloudsql/project:region:db user=app dbname=shop",
+        ),
+        ("postgres://a:1?host=b", "host=b port=1"),
+        ("postgres://a?host=b&host=c,d", "host=c,d"),
+        ("host=a host=b", "host=b"),
+    ] {
+        assert_eq!(settings(url).config, config(expected), "{url}");
+    }
+}
+
+#[test]
 fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them() {
-    let user = format!("user={}", os_user());
     for (url, variable, advice, cure) in [
-        ("host=db", "PGPORT=1", "`port=5432`", "port=5432"),
-        ("host=db", "PGUSER=another", &format!("`{user}`"), &user),
-        ("host=db user=a", "PGDATABASE=b", "`dbname=a`", "dbname=a"),
         ("host=db", "PGHOSTADDR=::1", "`hostaddr=`", "hostaddr=::2"),
         ("host=db", "PGOPTIONS=-crole=a", "`schema=`", "schema=b"),
         (
@@ -157,10 +183,8 @@ fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them(
         assert!(error.contains(&format!("unset {name}")), "{error}");
         assert!(read_with(&format!("{url} {cure}"), variable).is_ok());
     }
-    let error = read_with("postgres://app%3As3cret@db", "PGDATABASE=shop");
-    assert!(!error.err().unwrap().contains("s3cret"));
     assert!(read_with("postgres://", "PGSERVICE=shop").is_err());
-    let same = "PGHOST=other PGPORT=5432 PGUSER=other PGDATABASE=app PGOPTIONS=-cjit=off";
+    let same = "PGHOST=other PGUSER=other PGOPTIONS=-cjit=off";
     let settings = read_with("postgres://app@db", same).unwrap();
     assert_eq!(settings.config, config("host=db user=app"));
     let of_restore = "PGOPTIONS=-csession_replication_role=replica";
@@ -240,8 +264,6 @@ fn a_password_inside_another_value_is_refused() {
 #[test]
 fn what_psql_reads_in_another_way_is_rejected() {
     for (url, cure) in [
-        ("host=a host=b", "separated by commas"),
-        ("postgres://localhost/shop?host=/run", "separated by commas"),
         ("postgres://db?options=-ca=b&options=-cc=d", "`options`"),
         ("postgres://db?schema=a&options=-ca=b&options=", "`options`"),
         ("postgres://db?sslmode=", "`sslmode` is empty"),

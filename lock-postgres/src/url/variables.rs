@@ -1,16 +1,15 @@
 //! The `PG*` environment variables, which supply the settings that a URL omits.
-//!
-//! Earlier versions of this crate ignore these variables. So for a URL with a host, no variable may
-//! change where the locks are stored: old and new processes would not exclude each other. For
-//! the same reason, an error advises the value that applies without the variable.
 
 use std::path::{Path, PathBuf};
 
+use super::Reader;
 use super::parameters::{Treatment, treatment};
-use super::{Reader, os_user};
 
-/// The variables that do not decide where the locks are, with their parameters.
-const FILLING_IN: [(&str, &str); 18] = [
+/// The variables that apply to any URL, with their parameters.
+const FILLING_IN: [(&str, &str); 21] = [
+    ("PGPORT", "port"),
+    ("PGUSER", "user"),
+    ("PGDATABASE", "dbname"),
     ("PGPASSWORD", "password"),
     ("PGPASSFILE", "passfile"),
     ("PGAPPNAME", "application_name"),
@@ -32,15 +31,9 @@ const FILLING_IN: [(&str, &str); 18] = [
     ("PGSSLMAXPROTOCOLVERSION", "ssl_max_protocol_version"),
 ];
 
-/// The variables that decide where the locks are. The user comes before the database, because the
-/// database defaults to the user's name.
-const MOVING: [(&str, &str); 5] = [
-    ("PGHOSTADDR", "hostaddr"),
-    ("PGPORT", "port"),
-    ("PGUSER", "user"),
-    ("PGDATABASE", "dbname"),
-    ("PGOPTIONS", "options"),
-];
+/// The variables that apply only to a URL without a host. They could otherwise move the locks to
+/// another server or schema, although the URL seems to say where they are.
+const MOVING: [(&str, &str); 2] = [("PGHOSTADDR", "hostaddr"), ("PGOPTIONS", "options")];
 
 /// The parameters that a URL must have besides its host, so that a service in `PGSERVICE` can
 /// change neither the database nor the TLS mode for psql.
@@ -106,23 +99,14 @@ impl Reader {
 
     /// Describes the setting that applies without a variable, if the locks would be elsewhere with
     /// its `value`.
-    fn contradicted_setting(&self, parameter: &str, value: &str) -> Option<String> {
-        let user = || self.get("user").map_or_else(os_user, str::to_owned);
+    fn contradicted_setting(&self, parameter: &str, value: &str) -> Option<&'static str> {
         let has_schema = self.has("schema") || self.has("search_path");
         match parameter {
             "hostaddr" if self.get("host") != Some(value) => {
-                Some("`hostaddr=` with the address of its host".to_owned())
+                Some("`hostaddr=` with the address of its host")
             }
-            "port" if value != "5432" => Some("`port=5432`".to_owned()),
-            "user" if value != user() => Some(format!("`user={}`", user())),
-            // A credentials callback may supply the user, and a name with a colon may contain the
-            // password.
-            "dbname" if value != user() => Some(match self.get("user") {
-                Some(user) if !user.contains(':') => format!("`dbname={user}`"),
-                _ => "`dbname=` with the name of the user".to_owned(),
-            }),
             "options" if selects_schema(value) && !has_schema => {
-                Some("`schema=` with the schema that is used without it".to_owned())
+                Some("`schema=` with the schema that is used without it")
             }
             _ => None,
         }
