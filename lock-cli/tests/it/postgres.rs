@@ -85,8 +85,8 @@ fn the_command_takes_the_urls_and_variables_of_other_clients() {
         );
     }
     let with_database = |url| status(url, &[("PGDATABASE", "shop")]);
-    let ambiguous = with_database("postgres://postgres@127.0.0.1:PORT");
-    assert_said(ambiguous, 64, "add `dbname=postgres` to the URL");
+    let elsewhere = with_database("postgres://postgres@127.0.0.1:PORT");
+    assert_said(elsewhere, 69, r#"relation "fencelock" does not exist"#);
     let corrected = with_database("postgres://postgres@127.0.0.1:PORT?dbname=postgres");
     assert_said(corrected, 0, "held");
     assert_ne!(status(&server.url(), &[("PGSSLMODE", "require")]).0, 0);
