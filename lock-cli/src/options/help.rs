@@ -15,7 +15,7 @@ Examples:
     fencelock run --key export --permits 5 -- ./export.sh
 
   Start a nightly job on many machines, but run it once:
-    fencelock run --key nightly --once-per day --wait 1h --done-code 0 -- ./backup.sh /srv
+    fencelock run --key nightly --once-per day --done-code 0 -- ./backup.sh /srv
 
   See whether that job is running, is done or has failed, and where:
     fencelock jobs --key nightly
@@ -47,7 +47,7 @@ Messages:
   Warnings, for example about an unencrypted password, go to standard error. Cron mails any
   output, so warnings about latency appear only with --verbose. With --busy-code 0, all warnings
   about the store need --verbose. Warnings about the job itself, such as a period that may be
-  skipped, always appear. If --wait is longer than a minute, a waiting fencelock also logs when the
+  skipped, always appear. If it may wait for longer than a minute, fencelock also logs when the
   store fails and when it recovers.";
 
 pub(crate) const URLS: &str = "\
@@ -207,9 +207,10 @@ Scheduled jobs:
   ignore a TZ in the crontab for their schedule, although fencelock reads it.
 
   If the period is done, fencelock exits immediately. Otherwise it waits for the lock, in case the
-  job fails on another machine. If a job of another period or another client still holds the lock
-  after the wait, fencelock reports that, even with --busy-code 0. `fencelock jobs` shows the
-  results of the latest runs.
+  job fails on another machine. Without --wait or --try, it waits until the period is done or ends,
+  and gives up earlier only if the store fails for 30s. If a job of another period or another client
+  still holds the lock after the wait, fencelock reports that, even with --busy-code 0.
+  `fencelock jobs` shows the results of the latest runs.
 
   The exit code 0 marks the period as done. After SIGTERM, SIGINT, SIGQUIT or SIGHUP, it does so
   only with --signal-command-only. Once a job has read from the terminal, only the job receives

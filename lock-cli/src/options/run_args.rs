@@ -24,6 +24,9 @@ pub(crate) struct Run {
 
     /// How long to wait for the lock and for its server, such as 90, 10m or forever. Default: 30s
     ///
+    /// With --once-per, the default limits only the wait for the server. fencelock waits for a
+    /// holder and for --backoff until the period is done or ends.
+    ///
     /// After a restart or a failover, a store may grant no new lock for a while. The default does
     /// not count this recovery pause. An explicit limit counts all but 2s of it.
     #[arg(short, long, value_name = "TIME", value_parser = times::wait)]
@@ -79,7 +82,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "N", requires = "once_per")]
     pub(crate) max_starts: Option<u32>,
 
-    /// Spread out the --max-starts. --wait must cover the backoffs: about 15 minutes for a day
+    /// Spread out the --max-starts with a backoff that all machines share
     ///
     /// Without this flag, the waiting machines use up all starts as fast as the job fails. With it,
     /// a daily job starts after about 0, 1 and 15 minutes, and then the backoff doubles. Each

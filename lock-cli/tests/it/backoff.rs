@@ -41,7 +41,7 @@ fn counted(stage: &Stage) -> Value {
 
 /// Starts a run, and returns when it waits for the backoff.
 fn start_waiting(stage: &Stage, limited: &str) -> Tool {
-    let options = format!("{limited} --backoff --wait 1h --done-code 7 --verbose");
+    let options = format!("{limited} --backoff --done-code 7 --verbose");
     let mut command = stage.run(&options, "touch ran");
     command.stderr(fs::File::create(stage.path("log")).unwrap());
     let tool = Tool::start(command);
@@ -116,11 +116,4 @@ fn a_run_without_the_flag_does_not_wait_and_its_success_ends_the_wait() {
     assert_eq!(code(stage.run(&limited, "true")), 0);
     assert_eq!(waiting.code(), 7);
     assert!(!stage.path("ran").exists());
-}
-
-#[test]
-fn the_help_says_how_long_to_wait() {
-    let help = printed(Stage::new().tool(["run", "--help"]));
-    let help = help.split_whitespace().collect::<Vec<_>>().join(" ");
-    assert!(help.contains("--wait must cover the backoffs: about 15 minutes for a day"));
 }

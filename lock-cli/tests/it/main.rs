@@ -22,6 +22,8 @@ mod flock;
 #[cfg(all(feature = "fred", feature = "redis"))]
 mod fred;
 mod inspect;
+mod job_standby;
+mod job_standby_times;
 mod jobs;
 mod killed;
 mod late_loss;

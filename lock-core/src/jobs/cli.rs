@@ -9,6 +9,13 @@ use crate::api::locks::Locks;
 use crate::types::error::LockError;
 use crate::types::key::LockKey;
 
+/// Makes a single call wait for any holder and for the backoff, until its period is done or ends.
+/// The lock's wait then limits only the time in which the store fails.
+pub const fn as_standby(mut job: OncePer) -> OncePer {
+    job.is_standby = true;
+    job
+}
+
 /// Like `acquire` if it `waits`, and otherwise like `try_acquire`, but the job starts only after
 /// the backoff of `with_max_starts`. It reports no metrics.
 ///

@@ -271,6 +271,9 @@ async fn take(
 ) -> Result<Taken, LockError> {
     if let Some(period) = period {
         let mut job = first_lock(store, run).once_in(period.clone());
+        if run.wait.is_none() {
+            job = __cli::as_standby(job);
+        }
         if run.any_result {
             job = job.any_result();
         }

@@ -3,6 +3,7 @@
 mod calls;
 mod max_starts;
 mod options;
+mod standby;
 mod take;
 
 use std::time::Duration;
@@ -80,6 +81,8 @@ pub struct OncePer {
     pub(super) start_times: StartTimes,
     pub(super) jitter: Duration,
     pub(super) max_retries: u32,
+    /// See [`crate::__cli::as_standby`].
+    pub(super) is_standby: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -139,6 +142,7 @@ impl OncePer {
             start_times: StartTimes::default(),
             jitter: Duration::ZERO,
             max_retries: u32::MAX,
+            is_standby: false,
         }
     }
 }

@@ -16,6 +16,7 @@ use crate::jobs::run::guard::PeriodGuard;
 use crate::jobs::run::meter::Meter;
 use crate::jobs::run::stop::StopSignal;
 use crate::policy::RetryPolicy;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::telemetry;
 use crate::types::error::LockError;
@@ -82,6 +83,7 @@ impl OncePer {
             return Ok(None);
         }
         let guard = match rest() {
+            Some(_) if self.is_standby => boxed(self.acquire_as_standby(period, start)).await,
             Some(rest) => self.lock.clone().with_retry(rest).acquire().await,
             None => self.lock.try_acquire().await,
         };
@@ -89,7 +91,11 @@ impl OncePer {
             Err(busy) if busy.is_busy() => return self.give_up(period, busy).await.map(|()| None),
             guard => guard?,
         };
-        let end = Moment::now().after(time_left());
+        // A standby has not used up its wait behind a holder, so it can still retry the read.
+        let whole_wait = retry
+            .filter(|_| self.is_standby)
+            .and_then(|retry| retry.wait_limit());
+        let end = Moment::now().after(whole_wait.unwrap_or_else(time_left));
         self.unless_done(guard, period, retry.is_some(), end).await
     }
 

@@ -42,7 +42,11 @@ impl OncePer {
         let period = self.check()?;
         let began = Moment::now();
         let retry = self.retry_in(&period);
-        let rest = || waits.then(|| self.lock.store().pauses.rest_of(retry, &began, 0));
+        let rest = || match self.is_standby {
+            _ if !waits => None,
+            true => Some(retry),
+            false => Some(self.lock.store().pauses.rest_of(retry, &began, 0)),
+        };
         let window = StartTimes::default().window(period.clone())?;
         let mut progress = Progress::new(period.clone());
         loop {
@@ -71,9 +75,10 @@ impl OncePer {
                     return Ok(AfterBackoff::Started(Box::new(guard)));
                 }
             }
-            let left = rest()
-                .and_then(|rest| rest.wait_limit())
-                .unwrap_or_default();
+            let left = match rest() {
+                Some(_) if self.is_standby => period.remaining(),
+                rest => rest.and_then(|rest| rest.wait_limit()).unwrap_or_default(),
+            };
             if left.is_zero() {
                 // A new process makes the next call, and such a process waits a little longer.
                 let due_in = progress.backoff(starts, &window, Duration::ZERO);
