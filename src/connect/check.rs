@@ -12,21 +12,21 @@ use lock_core::{
 };
 use tokio::time::{sleep, timeout};
 
-use super::Store;
+use super::{Store, split};
 
 /// The name of the lock that the check acquires. It is always the same, because a store can keep a
 /// record for each name.
-const NAME: &str = "fencelock-check";
+pub(super) const NAME: &str = "fencelock-check";
 
 /// How long the checks of one store may take, not counting the test of the lock.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The ttl of the lock. A check waits twice as long for a concurrent check, which may have died.
-const TTL: Duration = Duration::from_secs(10);
+pub(super) const TTL: Duration = Duration::from_secs(10);
 
 /// The default operation timeout, and that of this check, which allows for high latency.
 const USUAL_OP_TIMEOUT: Duration = Duration::from_secs(2);
-const OP_TIMEOUT: Duration = Duration::from_millis(4500);
+pub(super) const OP_TIMEOUT: Duration = Duration::from_millis(4500);
 
 impl Store {
     /// For operators: checks what locks with this `prefix` depend on, and suggests fixes.
@@ -35,6 +35,10 @@ impl Store {
     /// eviction, or the table and its migration. Unless one of them fails, the call acquires,
     /// renews and releases the lock `fencelock-check`, and tests the kind of key in which a job
     /// records its success. A quorum checks each member, and then the lock on all of them.
+    ///
+    /// The call also tries that lock on up to 16 new connections, one after another, and fails if
+    /// a URL leads to several independent servers. A store of [`from_backend`](Self::from_backend)
+    /// has no URL, and skips this step.
     ///
     /// With [`connect_lazy`](super::Connector::connect_lazy), a failure to connect is also reported
     /// as a finding.
@@ -62,9 +66,11 @@ impl Store {
     pub async fn check(&self, prefix: &str) -> Result<Vec<Finding>, LockError> {
         let (key, members) = (LockKey::with_prefix(prefix, NAME)?, self.members());
         if let [member] = members.as_slice() {
-            return Ok(check_member(member, &key).await);
+            return Ok(self.check_member(0, member, &key).await);
         }
-        let checked = join_all(members.iter().map(|it| check_member(it, &key))).await;
+        let checks = members.iter().enumerate();
+        let checks = checks.map(|(index, member)| self.check_member(index, member, &key));
+        let checked = join_all(checks).await;
         let mut all = Vec::new();
         for ((member, findings), number) in members.iter().zip(checked).zip(1_usize..) {
             let name = member.address().unwrap_or_else(|| format!("URL {number}"));
@@ -76,9 +82,32 @@ impl Store {
         all.push(check_lock("quorum", self.backend(), &key).await);
         Ok(all)
     }
+
+    /// Checks the `member` with this `index` among the URLs.
+    async fn check_member(
+        &self,
+        index: usize,
+        member: &Arc<dyn ForceRelease>,
+        key: &LockKey,
+    ) -> Vec<Finding> {
+        let mut findings = check_client(member, key).await;
+        let is_paused =
+            |finding: &Finding| finding.topic == "lock" && finding.verdict == Verdict::Unknown;
+        if !findings
+            .iter()
+            .any(|finding| finding.is_failure() || is_paused(finding))
+            && let Some(connector) = &self.connector
+            && let Ok(targets) = connector.targets()
+            && let Some(target) = targets.get(index)
+        {
+            let open = || Ok(target.connect_lazy()?.backend as _);
+            findings.extend(boxed(split::check(key, open)).await);
+        }
+        findings
+    }
 }
 
-async fn check_member(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Finding> {
+async fn check_client(member: &Arc<dyn ForceRelease>, key: &LockKey) -> Vec<Finding> {
     let silent = |_| {
         let error = BackendError::transient(format!("no response within {TIMEOUT:?}"));
         vec![Finding::not_connected(&error)]

@@ -6,6 +6,7 @@
 //! | `kind.rs` | choosing a kind of store by the scheme, and opening it. `STORES` in `lib.rs` lists all kinds |
 //! | `store.rs` | the result |
 //! | `details.rs`, `check.rs` | its methods for operators |
+//! | `split.rs` | the check that one URL leads to one store |
 
 mod check;
 mod details;
@@ -13,6 +14,7 @@ pub(crate) mod kind;
 #[cfg(test)]
 #[cfg(feature = "tracing")]
 mod password_tests;
+mod split;
 mod store;
 #[cfg(test)]
 mod table_tests;
@@ -243,12 +245,12 @@ impl Connector {
         boxed(async move {
             let targets = self.targets()?;
             if let [target] = targets.as_slice() {
-                return Store::new(vec![target.connect().await?]);
+                return Store::new(&self, vec![target.connect().await?]);
             }
             // This rejects invalid URLs and lists before anything is sent.
             let members = open_lazily(&targets)?;
-            Store::new(members.clone())?;
-            Store::new(connect_majority(&targets, members).await?)
+            Store::new(&self, members.clone())?;
+            Store::new(&self, connect_majority(&targets, members).await?)
         })
     }
 
@@ -272,7 +274,7 @@ impl Connector {
     /// # Ok(()) }
     /// ```
     pub fn connect_lazy(self) -> Result<Store, BackendError> {
-        Store::new(open_lazily(&self.targets()?)?)
+        Store::new(&self, open_lazily(&self.targets()?)?)
     }
 
     fn targets(&self) -> Result<Vec<Target<'_>>, BackendError> {

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use lock_core::{BackendError, ForceRelease, LockBackend, Locks, Quorum};
 
-use super::invalid;
 use super::kind::Member;
+use super::{Connector, invalid};
 
-/// The store of a URL, or a quorum of several. Created by [`Connector`](super::Connector). Clones
+/// The store of a URL, or a quorum of several. Created by [`Connector`]. Clones
 /// share their connections.
 ///
 /// ```
@@ -27,10 +27,12 @@ pub struct Store {
     members: Vec<Member>,
     backend: Arc<dyn LockBackend>,
     locks: Locks,
+    /// Opens new clients for [`check`](Self::check). `None` if the store has no URL.
+    pub(super) connector: Option<Connector>,
 }
 
 impl Store {
-    pub(super) fn new(members: Vec<Member>) -> Result<Self, BackendError> {
+    pub(super) fn new(connector: &Connector, members: Vec<Member>) -> Result<Self, BackendError> {
         let as_backend = |member: &Member| Arc::clone(&member.backend) as Arc<dyn LockBackend>;
         let backend = match members.as_slice() {
             [member] => as_backend(member),
@@ -43,6 +45,7 @@ impl Store {
             members,
             locks: Locks::from_arc(Arc::clone(&backend)),
             backend,
+            connector: Some(connector.clone()),
         })
     }
 
@@ -69,6 +72,7 @@ impl Store {
                 backend,
                 set_up: None,
             }],
+            connector: None,
         }
     }
 

@@ -429,8 +429,9 @@ otherwise 0.
 
 The checks, the stores that have them, and what they find:
   connection  All stores with a server: the server is down, or rejects the credentials
-  hosts       Redis, PostgreSQL, MySQL, MongoDB, etcd: a host in the URL is down, or belongs to
-              another store. MySQL: there are several primaries. MongoDB: there is no majority
+  hosts       All stores: one address leads to several independent servers. Redis, PostgreSQL,
+              MySQL, MongoDB, etcd: a host in the URL is down, or belongs to another store. MySQL:
+              there are several primaries. MongoDB: there is no majority
   tls         Redis, PostgreSQL, MySQL, MongoDB, etcd, object stores: the certificate is not
               trusted, or the URL of a remote server does not require TLS
   rights      All stores with a server: a permission is missing for locks, or for a feature such as

@@ -36,6 +36,7 @@ mod mistakes;
 #[cfg(feature = "mongodb")]
 mod mongodb;
 mod once_per;
+mod one_address;
 mod operator;
 #[cfg(feature = "postgres")]
 mod password_file;
