@@ -2,7 +2,10 @@
 
 use std::fs;
 
-use crate::common::{Stage, Tool, code, daily, printed};
+use lock_testkit::proxy::{Action, Gate, Match, Proxy};
+use rustix::process::Signal;
+
+use crate::common::{SECOND, Stage, Tool, code, daily, printed};
 
 /// Each way to run a command under the lock `k`.
 fn ways() -> [String; 8] {
@@ -87,5 +90,29 @@ fn a_loss_after_the_exit_of_the_command_neither_restarts_it_nor_hides_its_failur
         );
         let command = stage.tool(words.split(' ').chain([&*script]));
         assert_eq!(code(command), expected, "{task}");
+    }
+}
+
+#[test]
+fn a_signal_while_a_success_is_recorded_hides_no_loss_and_invents_none() {
+    for (script, expected) in [("\"$FENCELOCK\" release --force --key k", 79), ("true", 0)] {
+        let (stage, runtime) = (Stage::new(), tokio::runtime::Runtime::new().unwrap());
+        let proxy = runtime.block_on(Proxy::start(stage.server.port()));
+        let gate = Gate::new();
+        let of_note = Match::acquire().key("{k}:fencelock:done1");
+        let held = proxy.on(of_note).nth(1).action(Action::hold_request(&gate));
+        let options = format!("{} --ttl 10h --op-timeout 1m", daily());
+        let mut command = stage.run(&options, script);
+        command.env("LOCK_URL", proxy.url());
+        let tool = Tool::start(command);
+        runtime.block_on(held.reach(1));
+        tool.signal(Signal::TERM);
+        // Lets the signal arrive first. The result must be the same if it does not.
+        std::thread::sleep(SECOND / 4);
+        gate.open();
+        let output = tool.output();
+        assert_eq!(output.status.code(), Some(expected), "{output:?}");
+        let options = format!("{} --done-code 9", daily());
+        assert_eq!(code(stage.run(&options, "true")), 9);
     }
 }

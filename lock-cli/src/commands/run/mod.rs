@@ -8,7 +8,9 @@ mod nesting;
 mod notice;
 mod takeover;
 
+use std::future::pending;
 use std::os::unix::process::ExitStatusExt as _;
+use std::pin::Pin;
 use std::process::ExitStatus;
 use std::time::Duration;
 
@@ -114,14 +116,17 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     };
     let (code, released) = match result? {
         Ended::Exited(code, released) => (code, released),
-        Ended::Recording(code) if !is_free => {
-            print_error(
-                &"the command has succeeded, but may run again: the store has not recorded the \
-                    success",
-            );
-            return Ok(code);
+        Ended::Recording(code, end) => {
+            // The shutdown has waited for the release, which may have revealed a loss.
+            let released = timeout(Duration::ZERO, end).await;
+            if !is_free {
+                print_error(
+                    &"the command has succeeded, but may run again: the store has not recorded \
+                      the success",
+                );
+            }
+            return Ok(code_after_release(code, &released.unwrap_or(Ok(()))));
         }
-        Ended::Recording(code) => return Ok(code),
         Ended::Lost => return Ok(exit::LOST),
         Ended::LostAfterExit(code) => return Ok(code_after_loss(code)),
     };
@@ -132,17 +137,27 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
               extend the lifetime of the entry that records the success",
         );
     }
-    if let Err(LockError::Lost { reason, .. }) = released {
-        print_error(&format_args!("lost the lock: {reason}; {RAN_WITHOUT_LOCK}"));
-        return Ok(code_after_loss(code));
-    }
-    if let Some(error) = released.err().filter(|_| !is_free && !is_unrecorded) {
+    let code = code_after_release(code, &released);
+    if let Some(error) = released
+        .err()
+        .filter(|error| !error.is_lost() && !is_free && !is_unrecorded)
+    {
         print_error(&format_args!(
             "the command has ended, but the release of its lock is not confirmed, so the lock may \
              stay busy until it expires: {error}"
         ));
     }
     Ok(code)
+}
+
+/// The exit code for a command that has exited with `code`. Reports a loss that the release of its
+/// lock has revealed. A release that has failed is no loss.
+fn code_after_release(code: u8, released: &Result<(), LockError>) -> u8 {
+    let Err(LockError::Lost { reason, .. }) = released else {
+        return code;
+    };
+    print_error(&format_args!("lost the lock: {reason}; {RAN_WITHOUT_LOCK}"));
+    code_after_loss(code)
 }
 
 /// The exit code for a command that has exited by itself with `code`, but whose lock was lost.
@@ -199,12 +214,15 @@ enum Outcome {
 }
 
 /// How a run has ended.
-enum Ended {
+enum Ended<'a> {
     /// The command exited with this code. The second field is the result of releasing the lock.
     Exited(u8, Result<(), LockError>),
     /// The command exited with this code, and its success is still being recorded in the
-    /// background.
-    Recording(u8),
+    /// background. The future returns the result of the release that follows.
+    Recording(
+        u8,
+        Pin<Box<dyn Future<Output = Result<(), LockError>> + 'a>>,
+    ),
     /// The lock was lost, and the command was terminated or did not start.
     Lost,
     /// The lock was lost, but the command exited by itself with this code. `lead` does not restart
@@ -213,12 +231,12 @@ enum Ended {
 }
 
 /// Waits for the takeover delay, if there is one, and then runs the command.
-async fn take_over(
-    run: &Run,
-    store: &Store,
+async fn take_over<'a>(
+    run: &'a Run,
+    store: &'a Store,
     guard: Held,
     signals: &mut Signals,
-) -> Result<Ended, Failure> {
+) -> Result<Ended<'a>, Failure> {
     let start = Moment::now();
     if let Some(delay) = run.hold.takeover_delay {
         let wait = takeover::wait(run, &guard, delay);
@@ -239,13 +257,13 @@ async fn take_over(
 }
 
 /// Runs the command under the lock, which this process has held since `start`.
-async fn hold(
-    run: &Run,
-    store: &Store,
+async fn hold<'a>(
+    run: &'a Run,
+    store: &'a Store,
     guard: Held,
     start: Moment,
     signals: &mut Signals,
-) -> Result<Ended, Failure> {
+) -> Result<Ended<'a>, Failure> {
     let grace = run.hold.grace();
     let is_scheduled = run.once_per.is_some() || run.interval().is_some();
     let plan = Plan {
@@ -416,21 +434,24 @@ async fn hold(
             // That run must still count towards --max-starts.
             let was_killed = code_of(status) == exit::of_signal(Signal::KILL.as_raw());
             let gives_start_back = signals.was_interrupted && !was_killed;
-            let end = Box::pin(guard.end(store, run, failure, gives_start_back));
+            let mut end = Box::pin(guard.end(store, run, failure, gives_start_back));
             if !records_success {
                 return Ok(Ended::Exited(code, end.await));
             }
             // Recording the success can take minutes. After a signal, the shutdown limits that
             // time.
-            if !signals.must_end {
-                return Ok(match signals.unless_ended(end).await {
-                    Ok(released) => Ended::Exited(code, released),
-                    Err(_) => Ended::Recording(code),
-                });
-            }
-            return Ok(match timeout(grace, end).await {
-                Ok(released) => Ended::Exited(code, released),
-                Err(_) => Ended::Recording(code),
+            let stop = async {
+                if signals.must_end {
+                    sleep(grace).await;
+                } else {
+                    let _ = signals.unless_ended(pending::<()>()).await;
+                }
+            };
+            return Ok(select! {
+                // The first poll starts the record, so it must come before a pending signal.
+                biased;
+                released = &mut end => Ended::Exited(code, released),
+                () = stop => Ended::Recording(code, end),
             });
         }
         Outcome::Exited(_) if in_time => (loss_reason(run, &guard, &start), RAN_WITHOUT_LOCK),
