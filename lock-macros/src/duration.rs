@@ -1,4 +1,7 @@
 //! Parses durations such as `"1m30s"`, with the units of the command `fencelock`.
+//!
+//! This crate cannot call the parser of lock-core: as a dependency of a macro, lock-core and tokio
+//! would be built a second time.
 
 use std::panic::catch_unwind;
 use std::time::Duration;
@@ -18,10 +21,19 @@ pub(crate) fn parse(text: &str) -> Result<Duration, &'static str> {
         Ok(Ok(_)) if text.contains('M') => {
             Err("`M` means months, and `m` minutes: write \"10min\" or \"10months\"")
         }
+        Ok(Ok(_)) if has_space_in_number(text) => {
+            Err("a number contains a space: give each number a unit, as in \"1h30m\"")
+        }
         Ok(Ok(duration)) => Ok(duration),
         Ok(Err(DurationError::NumberOverflow)) | Err(_) => Err("this duration is too long"),
         Ok(Err(_)) => Err(ADVICE),
     }
+}
+
+/// humantime ignores such a space, so `1 30m` would mean 130 minutes.
+fn has_space_in_number(text: &str) -> bool {
+    let mut numbers = text.split(char::is_alphabetic);
+    numbers.any(|number| number.trim().contains(char::is_whitespace))
 }
 
 #[cfg(test)]
@@ -58,6 +70,7 @@ mod tests {
             ("18446744073709551615h", "long"),
             ("18446744073709551615s 1000ms", "long"),
             ("10M", "months"),
+            ("1 30m", "space"),
         ] {
             assert!(parse(text).is_err_and(|it| it.contains(advice)), "{text}");
         }

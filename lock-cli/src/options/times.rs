@@ -7,7 +7,7 @@ use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
 use clap::error::ContextKind;
 use clap::{Arg, Command};
 use fencelock::Per;
-use humantime::DurationError;
+use fencelock::backend::kit::{InvalidDuration, parse_duration};
 
 const EXAMPLES: &str =
     "use seconds, such as 90, or numbers with units, such as 10m, 1h30m or 7days";
@@ -16,45 +16,17 @@ const WORDS: [&str; 5] = ["minute", "hour", "day", "week", "month"];
 
 /// Parses a duration. A number without a unit means seconds, as in flock(1).
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let time = parse(text).map_err(|error| match error {
-        DurationError::NumberOverflow => "this duration is too long".to_owned(),
-        _ => EXAMPLES.to_owned(),
-    })?;
-    if text.contains('M') {
-        return Err("M is ambiguous: write m for minutes, or spell out months".into());
-    }
-    if has_space_in_number(text) {
-        return Err("a number contains a space: give each number a unit, as in 1h30m".into());
-    }
-    Ok(time)
+    parse(text).map_err(|error| match error {
+        InvalidDuration::Malformed => EXAMPLES.to_owned(),
+        _ => error.to_string(),
+    })
 }
 
-fn parse(text: &str) -> Result<Duration, DurationError> {
+fn parse(text: &str) -> Result<Duration, InvalidDuration> {
     let text = text.trim();
     let is_number = text.chars().all(|c| c.is_ascii_digit() || c == '.');
     let unit = if is_number { "s" } else { "" };
-    parse_without_overflow(&format!("{text}{unit}"))
-}
-
-/// Whether a number contains a space. humantime ignores it, so `1 30m` means 130 minutes.
-fn has_space_in_number(text: &str) -> bool {
-    let mut numbers = text.split(char::is_alphabetic);
-    numbers.any(|number| number.trim().contains(char::is_whitespace))
-}
-
-/// Checks the sum of the parts first, because humantime panics if it is exactly 2^64 s.
-fn parse_without_overflow(whole: &str) -> Result<Duration, DurationError> {
-    let (mut text, mut sum) = (whole, Duration::ZERO);
-    loop {
-        let rest = text.trim_start_matches(|c: char| !c.is_alphabetic());
-        let rest = rest.trim_start_matches(char::is_alphabetic);
-        let part = humantime::parse_duration(text.strip_suffix(rest).unwrap_or(text))?;
-        sum = sum.checked_add(part).ok_or(DurationError::NumberOverflow)?;
-        if rest.is_empty() {
-            return humantime::parse_duration(whole);
-        }
-        text = rest;
-    }
+    parse_duration(&format!("{text}{unit}"))
 }
 
 pub(crate) fn wait(text: &str) -> Result<Duration, String> {
@@ -85,8 +57,9 @@ pub(crate) fn standby_interval(text: &str) -> Result<Duration, String> {
 /// Parses a period, which is a duration or a word.
 fn period(text: &str) -> Result<Per, String> {
     let per = match parse(text) {
-        Ok(_) => Per::try_from(duration(text)?),
-        Err(_) => text.parse(),
+        Ok(length) => Per::try_from(length),
+        Err(InvalidDuration::Malformed | InvalidDuration::TooLong) => text.parse(),
+        Err(ambiguous) => return Err(ambiguous.to_string()),
     };
     per.map_err(|error| error.to_string())
 }

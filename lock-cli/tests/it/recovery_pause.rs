@@ -66,3 +66,11 @@ fn a_long_pause_is_explained_once_and_a_limit_a_holder_or_a_signal_ends_the_wait
     assert_eq!(Tool::start(run(&stage, "1h", "--try")).code(), 75);
     assert!(!stage.path("ran").exists());
 }
+
+#[test]
+fn an_ambiguous_length_is_rejected() {
+    let stage = Stage::new();
+    for length in ["2M", "1%2030m", "30"] {
+        assert_eq!(Tool::start(run(&stage, length, "")).code(), 64, "{length}");
+    }
+}

@@ -5,7 +5,7 @@ use std::fmt;
 use std::time::Duration;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password};
+use lock_core::backend::kit::{UrlParts, invalid_url, misplaced_password, parse_duration};
 
 /// The percent-decoded parts of a store's URL. `Debug` omits the values of the options, which may
 /// contain a secret.
@@ -55,10 +55,7 @@ impl Url {
                 return Err(invalid_url(format!("{name} needs exactly one value")));
             }
         }
-        let margin = options
-            .get("margin")
-            // humantime panics on one particular sum of several parts, which is longer than this.
-            .map(|it| humantime::parse_duration(if it.len() > 20 { "" } else { it }));
+        let margin = options.get("margin").map(|text| parse_duration(text));
         let no_duration = |_| invalid_url("margin must be a duration, such as 5s");
         Ok(Self {
             scheme: parts.scheme.to_ascii_lowercase(),
@@ -92,4 +89,18 @@ fn decode(text: &str) -> Result<String, BackendError> {
     let text = UrlParts::decode(text).ok();
     let text = text.filter(|text| !text.contains(char::is_control));
     text.ok_or_else(|| invalid_url("it must be UTF-8 without control characters"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ambiguous_margin_is_rejected() {
+        let margin = |text| Url::parse(&format!("s3://b?margin={text}"), &[]).map(|url| url.margin);
+        assert_eq!(margin("1m%2030s").unwrap(), Some(Duration::from_secs(90)));
+        for text in ["2M", "1%2030m", "5"] {
+            assert!(margin(text).is_err(), "{text}");
+        }
+    }
 }

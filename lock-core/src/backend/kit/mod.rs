@@ -26,6 +26,7 @@ mod backoff;
 mod batches;
 mod combiner;
 mod credentials;
+mod durations;
 mod files;
 mod hedging;
 mod jobs;
@@ -69,6 +70,7 @@ pub use crate::types::quoted::Quoted;
 pub use {
     self::batches::{Batches, PendingRequest},
     self::combiner::Combiner,
+    self::durations::{InvalidDuration, parse_duration},
     self::hedging::hedged,
     self::login_pauses::LoginPauses,
     self::login_timeout::LoginTimeout,

@@ -24,7 +24,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 pub use self::timer::InspectionTimer;
-use super::invalid_url;
+use super::{invalid_url, parse_duration};
 use crate::policy::DEFAULT_TTL;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::BackendError;
@@ -144,10 +144,10 @@ impl FromStr for RecoveryPause {
     type Err = BackendError;
 
     fn from_str(text: &str) -> Result<Self, BackendError> {
-        // humantime panics on one particular sum of several parts, which is longer than this.
-        let length = humantime::parse_duration(if text.len() > 20 { "" } else { text });
         let reason = "`recovery_pause` must be a duration, such as 30s, or 0 for no pause";
-        length.map(Self).map_err(|_| invalid_url(reason))
+        parse_duration(text)
+            .map(Self)
+            .map_err(|_| invalid_url(reason))
     }
 }
 

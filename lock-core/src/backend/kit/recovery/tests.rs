@@ -66,7 +66,15 @@ fn no_wait_is_longer_than_the_setting() {
 fn the_setting_is_a_duration_or_zero() {
     assert_eq!("30s".parse::<RecoveryPause>().unwrap(), PAUSE);
     assert!("0".parse::<RecoveryPause>().unwrap().is_off());
-    for text in ["", "30", "-1s", "off", "18446744073709551615s 1000ms"] {
+    for text in [
+        "",
+        "30",
+        "-1s",
+        "off",
+        "2M",
+        "1 30m",
+        "18446744073709551615s 1000ms",
+    ] {
         let error = text.parse::<RecoveryPause>().unwrap_err();
         assert!(error.to_string().contains("such as 30s"), "{text}");
     }
