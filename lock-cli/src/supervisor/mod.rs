@@ -9,6 +9,7 @@
 //! | `enforcer` | the child process that ends the job before the deadline |
 //! | `orphan`, `exit_order` | the enforcer releases the locks if `run` is killed |
 //! | `signals`, `terminal` | the signals to `run`, and the command's terminal |
+//! | `watchdog` | lets a signal end `run` while a read of a file blocks it |
 
 pub(crate) mod command;
 pub(crate) mod enforcer;
@@ -19,3 +20,4 @@ pub(crate) mod signals;
 pub(crate) mod starter;
 pub(crate) mod terminal;
 mod tree;
+pub(crate) mod watchdog;

@@ -93,14 +93,22 @@ impl Signals {
                 // the command.
                 biased;
                 signal = self.next() => match signal {
-                    // A terminal sends SIGWINCH when its size changes.
-                    Signal::CHILD | Signal::CONT | Signal::WINCH => {}
-                    Signal::HUP | Signal::USR1 | Signal::USR2 if self.leads && !self.must_end => {}
                     Signal::TSTP => stop_this_process(),
-                    _ => return Err(signal),
+                    _ if self.ends_wait(signal) => return Err(signal),
+                    _ => {}
                 },
                 result = &mut future => return Ok(result),
             }
+        }
+    }
+
+    /// Whether `signal`, which has just arrived, ends a wait for the lock.
+    pub(crate) const fn ends_wait(&self, signal: Signal) -> bool {
+        match signal {
+            // A terminal sends SIGWINCH when its size changes.
+            Signal::CHILD | Signal::CONT | Signal::WINCH | Signal::TSTP => false,
+            Signal::HUP | Signal::USR1 | Signal::USR2 => !self.leads || self.must_end,
+            _ => true,
         }
     }
 

@@ -11,6 +11,8 @@
 #[cfg(target_os = "linux")]
 mod background;
 mod backoff;
+#[cfg(all(feature = "redis-tls", target_os = "linux"))]
+mod blocked_files;
 mod check;
 mod common;
 #[cfg(feature = "etcd")]

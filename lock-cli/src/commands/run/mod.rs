@@ -33,6 +33,7 @@ use crate::supervisor::enforcer;
 use crate::supervisor::orphan;
 use crate::supervisor::signals::Signals;
 use crate::supervisor::terminal::end_as_interrupted;
+use crate::supervisor::watchdog::Watchdog;
 
 /// How many times per ttl the enforcer gets the current deadline, and the bounds of that interval.
 const UPDATES_PER_TTL: u32 = 20;
@@ -63,6 +64,7 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
     takeover::check(run)?;
     check_names(run)?;
     environment::check_size(run)?;
+    let mut watchdog = Watchdog::start(run.leads);
     // Determine the period first, because connecting may last into the next period.
     let period = held::period(run)?;
     // `--wait` also covers a store that is not reachable yet.
@@ -99,12 +101,17 @@ async fn run_under_lock(run: &Run, signals: &mut Signals) -> Result<u8, Failure>
             // The attempt may have taken the lock. The shutdown below releases it.
             Err(signal) => Ok(Ended::Exited(exit::of_signal(signal.as_raw()), Ok(()))),
             Ok(Err(failure)) => Err(failure),
-            Ok(Ok(guard)) => take_over(run, &store, guard, signals).await,
+            Ok(Ok(guard)) => {
+                // From now on, a signal belongs to the command.
+                drop(watchdog.take());
+                take_over(run, &store, guard, signals).await
+            }
         };
         let is_lost = matches!(result, Ok(Ended::Lost));
         if !is_lost || !run.leads || signals.must_end {
             break result;
         }
+        watchdog = Watchdog::start(run.leads);
     };
     // The shutdown retries any release that got no response.
     let cleanup = store.locks.shutdown();
