@@ -64,6 +64,11 @@ pub(crate) trait Connection: Send + Sync {
     /// Runs a call in a transaction of its own, and [verifies](Request::verify) the reply.
     async fn call(&self, call: Call) -> Result<Vec<Row>, Failure>;
 
+    /// Tests whether [calls by name](Call::is_by_name) work. If not, the connection must be closed.
+    async fn accepts_names(&self) -> bool {
+        true
+    }
+
     /// Whether the connection works although a caller has waited in vain for this time, because its
     /// call had to wait for earlier requests.
     fn is_on_time(&self, _waited: Duration) -> bool {

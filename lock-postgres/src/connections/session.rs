@@ -16,7 +16,6 @@ use crate::driver::{Call, Connection, Driver, LOGIN_TIMEOUT, OnMessage};
 use crate::error::{Failure, code};
 use crate::request::Request;
 use crate::row::Row;
-use crate::serial;
 
 /// Counts how often the primary was found to be demoted. A connection belongs to one epoch.
 pub(crate) type Epoch = u64;
@@ -160,7 +159,7 @@ impl Connect for Server {
         if session.connection.is_direct() || accepts_names.load(Ordering::Relaxed) {
             return Ok(session);
         }
-        let probe = async { Ok(session.connection.execute(&serial::probe()).await.is_ok()) };
+        let probe = async { Ok(session.connection.accepts_names().await) };
         if self.in_time(probe).await? {
             accepts_names.store(true, Ordering::Relaxed);
             return Ok(session);

@@ -30,7 +30,7 @@ use crate::row::Row;
 use crate::statement::{Login, Preamble, tagged};
 
 /// The statements that commit a call. The last call is committed by the end of the request.
-const SEPARATOR: [&str; 2] = ["BEGIN", "COMMIT"];
+pub(super) const SEPARATOR: [&str; 2] = ["BEGIN", "COMMIT"];
 
 /// A statement waits for its table before its own limit on waits applies. With this in front, a
 /// renewal can report that the table is locked.
@@ -280,7 +280,7 @@ fn health_after(failure: &Failure, is_in_separator: bool) -> Health {
 }
 
 /// The statements in front of a call by name.
-fn begin_call(login: Option<&Login>, is_renewal: bool) -> Vec<String> {
+pub(super) fn begin_call(login: Option<&Login>, is_renewal: bool) -> Vec<String> {
     let limit = is_renewal.then(|| LIMIT_WAIT_FOR_TABLE.to_owned());
     login
         .into_iter()
@@ -290,19 +290,11 @@ fn begin_call(login: Option<&Login>, is_renewal: bool) -> Vec<String> {
 }
 
 /// A statement that runs `prepare`, unless the session has a prepared statement called `name`.
-fn prepare_if_missing(name: &str, prepare: &str) -> String {
+pub(super) fn prepare_if_missing(name: &str, prepare: &str) -> String {
     format!(
         "DO $do$ BEGIN IF NOT EXISTS (SELECT FROM pg_prepared_statements WHERE name = '{name}') \
          THEN EXECUTE $prepare${prepare}$prepare$; END IF; END $do$"
     )
-}
-
-/// A request that succeeds if calls by name work. Some poolers reject or rewrite one of its parts.
-pub(crate) fn probe() -> String {
-    let name = "fencelock_probe";
-    let prepare = prepare_if_missing(name, &format!("PREPARE {name}(int8) AS SELECT $1"));
-    let separator = SEPARATOR.join("; ");
-    format!("{prepare}; EXECUTE {name}(1); {separator}; EXECUTE {name}(2); DEALLOCATE {name}")
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 
 mod backlog;
 mod pace;
+mod probe;
 mod round_trips;
 
 use std::convert::Infallible;
@@ -24,8 +25,8 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::sleep;
 
+pub(crate) use self::backlog::Reply;
 use self::backlog::{Backlog, Health, Waiting, Work};
-pub(crate) use self::backlog::{Reply, probe};
 use self::pace::Pace;
 use self::round_trips::RoundTrips;
 use crate::driver::{Call, Connection};
@@ -169,6 +170,11 @@ impl Connection for Serial {
 
     async fn call(&self, call: Call) -> Result<Vec<Row>, Failure> {
         self.enqueue(Work::Call(call)).await
+    }
+
+    async fn accepts_names(&self) -> bool {
+        let rows = self.query(&probe::request(self.login.as_ref())).await;
+        rows.is_ok_and(|rows| probe::has_passed(&rows))
     }
 
     fn is_on_time(&self, waited: Duration) -> bool {

@@ -2,6 +2,7 @@
 
 mod eager_pooler;
 mod foreign_replies;
+mod routing_pooler;
 mod serial;
 mod shared_requests;
 mod shared_sessions;
