@@ -10,7 +10,7 @@ use crate::os;
 
 /// The directory of a URL, and whether it may be on a network file system.
 pub(crate) fn parse(url: &str) -> Result<(PathBuf, bool), BackendError> {
-    let parts @ UrlParts { path, query, .. } = UrlParts::split(url);
+    let parts @ UrlParts { path, query, .. } = UrlParts::split(url.trim());
     if !parts.scheme.eq_ignore_ascii_case("file") {
         return Err(invalid("it does not begin with file://"));
     }
@@ -50,6 +50,7 @@ mod tests {
     fn a_url_names_an_absolute_path() {
         for (url, path, allows_network) in [
             ("file:///a/b", "/a/b", false),
+            (" file:///a/b%20\r\n", "/a/b ", false),
             ("FILE://localhost/a", "/a", false),
             ("file:/my files/%3F%23%25", "/my files/?#%", false),
             ("file:///a?allow_network=true", "/a", true),

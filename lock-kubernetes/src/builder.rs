@@ -42,7 +42,7 @@ impl KubernetesBackend {
     /// # Ok(()) }
     /// ```
     pub fn builder(url: impl AsRef<str>) -> KubernetesBackendBuilder {
-        let url = Url::parse(url.as_ref(), &["context", "kubeconfig"]);
+        let url = Url::parse(url.as_ref().trim(), &["context", "kubeconfig"]);
         KubernetesBackendBuilder { url }
     }
 }

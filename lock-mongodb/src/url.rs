@@ -26,6 +26,7 @@ pub(crate) struct Url {
 
 impl Url {
     pub(crate) fn parse(url: &str) -> Result<Self, BackendError> {
+        let url = url.trim();
         let parts = UrlParts::split(url);
         if misplaced_password::is_in_address(parts) || parts.parameters().any(hides_password) {
             return Err(misplaced_password::error(

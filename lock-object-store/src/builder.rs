@@ -61,7 +61,7 @@ impl ObjectStoreBackend {
     /// ```
     pub fn builder(url: impl AsRef<str>) -> ObjectStoreBackendBuilder {
         ObjectStoreBackendBuilder {
-            url: Url::parse(url.as_ref(), &["endpoint", "region", "account"]),
+            url: Url::parse(url.as_ref().trim(), &["endpoint", "region", "account"]),
             variables: None,
         }
     }

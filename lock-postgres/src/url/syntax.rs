@@ -18,7 +18,9 @@ pub(super) struct Parts {
 
 /// `is_known` tells whether a name is that of a parameter.
 pub(super) fn split(text: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice> {
-    let url = text.strip_prefix("jdbc:").unwrap_or(text).split_once("://");
+    // A URL from a file ends with a newline. In the other form, a last space may be escaped.
+    let url = text.trim();
+    let url = url.strip_prefix("jdbc:").unwrap_or(url).split_once("://");
     // In `postgresql+psycopg2://`, the second word names a client library.
     let is_ours =
         |scheme: &str| matches!(scheme.split('+').next(), Some("postgres" | "postgresql"));

@@ -160,6 +160,20 @@ fn the_last_host_parameter_replaces_other_hosts_as_for_psql() {
 }
 
 #[test]
+fn spaces_and_newlines_around_a_url_are_ignored() {
+    for url in [
+        "postgres://db/shop\n",
+        " postgres://db/shop?sslmode=disable\r\n",
+        "host=db dbname=shop\n",
+    ] {
+        let expected = config("host=db dbname=shop");
+        assert_eq!(settings(url).config, expected, "{url:?}");
+    }
+    let escaped = settings(r"host=db password=a\ ").config;
+    assert_eq!(escaped.get_password(), Some(b"a ".as_slice()));
+}
+
+#[test]
 fn a_variable_that_would_move_the_locks_is_rejected_with_a_cure_that_keeps_them() {
     for (url, variable, advice, cure) in [
         ("host=db", "PGHOSTADDR=::1", "`hostaddr=`", "hostaddr=::2"),
