@@ -62,9 +62,11 @@ impl Failure {
     /// may then be broken, and its address may already point to a replacement.
     pub(crate) fn blames_server(&self) -> bool {
         // The classes for data, constraints, transactions, prepared statements, schemas, syntax
-        // and permissions, resources, limits, the state of an object, and cancellations.
-        const UNDERSTOOD: [&str; 11] = [
-            "22", "23", "25", "26", "3F", "40", "42", "53", "54", "55", "57",
+        // and permissions, resources, limits, the state of an object, and cancellations. Then those
+        // for the check of a view, and for the exceptions of triggers in PL/pgSQL or another
+        // language.
+        const UNDERSTOOD: [&str; 14] = [
+            "22", "23", "25", "26", "3F", "40", "42", "53", "54", "55", "57", "44", "P0", "38",
         ];
         let is_understood =
             |it: &ServerError| UNDERSTOOD.iter().any(|class| it.code.starts_with(class));

@@ -80,6 +80,22 @@ async fn an_error_in_a_statement_or_at_its_commit_fails_only_that_call() {
 }
 
 #[tokio::test]
+async fn the_exception_of_a_trigger_fails_only_that_call() {
+    let (server, _) = server_and_client().await;
+    server.sql(
+        "CREATE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql AS $$BEGIN RAISE 'no'; END$$;
+         CREATE TRIGGER failing AFTER INSERT ON fencelock
+             FOR EACH ROW WHEN (NEW.key IN ('5', '6')) EXECUTE FUNCTION fail()",
+    );
+    let (mut results, _) = take_permits(&server).await;
+    for result in results.drain(5..=6) {
+        let error = result.unwrap_err();
+        assert!(!error.may_have_been_applied(), "{error}");
+    }
+    assert!(results.iter().all(is_granted), "{results:?}");
+}
+
+#[tokio::test]
 async fn locks_work_if_statements_cannot_be_prepared() {
     let (server, _) = server_and_client().await;
     server.sql("DROP EXTENSION plpgsql");
