@@ -325,7 +325,8 @@ impl PostgresBackend {
     /// - The server denies the marker or one of the functions `pg_current_wal_lsn`,
     ///   `pg_walfile_name`, `pg_control_system` and `pg_control_checkpoint`, which all users may
     ///   call by default. Locks work, and the process warns once. Amazon Aurora denies these
-    ///   functions unless `wal_level` is `logical`.
+    ///   functions unless `wal_level` is `logical`. A failover within its cluster loses no commits,
+    ///   so turn the pause off there.
     #[must_use]
     pub fn with_recovery_pause(mut self, length: Duration) -> Self {
         let connections = Arc::clone(&self.store.database.connections);

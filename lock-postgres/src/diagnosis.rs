@@ -6,7 +6,7 @@ use lock_core::backend::force::{Finding, Verdict};
 use crate::connections::Route;
 use crate::database::Database;
 use crate::error::{missing_key, unexpected_answer};
-use crate::recovery::{Status, UNCOVERED_ADVICE};
+use crate::recovery::{Status, uncovered_advice};
 use crate::statement::{self, Layout};
 
 impl Database {
@@ -64,9 +64,14 @@ impl Database {
                 let advice = error.advice().unwrap_or_default();
                 Finding::new("recovery", Verdict::Warning, error.summary(), advice)
             }
-            Ok(Status::Uncovered(reason)) => {
-                let text = self.recovery.uncovered(&reason);
-                Finding::new("recovery", Verdict::Unknown, text, UNCOVERED_ADVICE)
+            Ok(Status::Uncovered(denial)) => {
+                let text = self.recovery.uncovered(&denial);
+                Finding::new(
+                    "recovery",
+                    Verdict::Unknown,
+                    text,
+                    uncovered_advice(&denial),
+                )
             }
             Err(failure) => {
                 let error = BackendError::from(failure);

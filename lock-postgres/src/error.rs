@@ -171,11 +171,21 @@ impl ServerError {
     /// Whether the server will keep rejecting the statement, although other statements may work on
     /// the same table.
     pub(crate) fn is_denial(&self) -> bool {
-        // An unsupported feature, a constraint, a missing permission or row-level security, a
-        // missing function, the check of a view, a function that the server's configuration rules
-        // out, and an exception from a trigger.
-        const DENIALS: [&str; 7] = ["0A", "23", "42501", "42883", "44", "55000", "P0"];
-        !self.is_fatal && DENIALS.iter().any(|start| self.code.starts_with(start))
+        // A constraint, a missing permission or row-level security, the check of a view, and an
+        // exception from a trigger.
+        const DENIALS: [&str; 4] = ["23", "42501", "44", "P0"];
+        self.is_unsupported() || self.is_any_of(&DENIALS)
+    }
+
+    /// Whether the server rejects the statement for all users: it lacks a feature or a function, or
+    /// its configuration rules the function out.
+    pub(crate) fn is_unsupported(&self) -> bool {
+        self.is_any_of(&["0A", "42883", "55000"])
+    }
+
+    /// Whether the session continues, and the error has one of these codes or classes.
+    fn is_any_of(&self, codes: &[&str]) -> bool {
+        !self.is_fatal && codes.iter().any(|start| self.code.starts_with(start))
     }
 
     fn into_error(self) -> BackendError {

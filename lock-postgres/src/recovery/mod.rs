@@ -26,15 +26,21 @@ use tokio::sync::Notify;
 
 use crate::connections::{Server, Session};
 use crate::database::WAITS;
-use crate::error::{Failure, unexpected_answer};
+use crate::error::{Failure, ServerError, unexpected_answer};
 use crate::request::Request;
 use crate::row::Row;
 use crate::statement::{self, Argument, Layout, Texts};
 
-/// What an operator can do about a server that is not covered.
-pub(crate) const UNCOVERED_ADVICE: &str = "let the user call pg_current_wal_lsn, pg_walfile_name, \
-    pg_control_system and pg_control_checkpoint, and write any row of the table. If a failover \
-    loses no commits, set `recovery_pause=0` instead";
+/// What an operator can do about a server that has rejected the inspection with `denial`.
+pub(crate) fn uncovered_advice(denial: &ServerError) -> &'static str {
+    if denial.is_unsupported() {
+        return "if a failover loses no commits, as within a cluster of Amazon Aurora, locks need \
+            no pause: set `recovery_pause=0`. Otherwise use fencing tokens";
+    }
+    "let the user call pg_current_wal_lsn, pg_walfile_name, pg_control_system and \
+     pg_control_checkpoint, and write any row of the table. If a failover loses no commits, set \
+     `recovery_pause=0` instead"
+}
 
 /// The state of the recovery pause for one table.
 pub(crate) struct Recovery {
@@ -60,8 +66,8 @@ struct Inspection {
 pub(crate) enum Status {
     Granting,
     Paused(Pause),
-    /// The server denies the inspection, with this message. It grants locks without a pause.
-    Uncovered(Arc<str>),
+    /// The server denies the inspection, with this error. It grants locks without a pause.
+    Uncovered(Arc<ServerError>),
 }
 
 impl Inspection {
@@ -109,15 +115,16 @@ impl Recovery {
                 status
             }
         };
-        let reason = match status {
+        let denial = match status {
             Status::Granting => return session.run(request).await,
             Status::Paused(pause) => return Err(pause.error(&self.server).into()),
-            Status::Uncovered(reason) => reason,
+            Status::Uncovered(denial) => denial,
         };
         let rows = session.run(request).await;
         match &rows {
             Ok(_) if !self.has_warned.swap(true, Ordering::Relaxed) => {
-                warn(&format!("{}: {UNCOVERED_ADVICE}", self.uncovered(&reason)));
+                let advice = uncovered_advice(&denial);
+                warn(&format!("{}: {advice}", self.uncovered(&denial)));
             }
             // The user may not use the table at all, so the denial says nothing about the marker.
             Err(failure) if failure.blames_user() => *lock(&session.marker) = None,
@@ -126,12 +133,12 @@ impl Recovery {
         rows
     }
 
-    /// Describes a server that has denied the inspection for `reason`.
-    pub(crate) fn uncovered(&self, reason: &str) -> String {
+    /// Describes a server that has rejected the inspection with `denial`.
+    pub(crate) fn uncovered(&self, denial: &ServerError) -> String {
         format!(
-            "the recovery pause does not cover {} ({reason}), so a lock can get a second holder \
-             after a failover",
-            self.server
+            "the recovery pause does not cover {} ({}), so a lock can get a second holder if a \
+             failover loses commits",
+            self.server, denial.message
         )
     }
 
@@ -161,7 +168,7 @@ impl Recovery {
             Err(Failure::Refused(error)) if error.is_denial() => Inspection {
                 at: Moment::now(),
                 marker: String::new(),
-                status: Status::Uncovered(error.message.into()),
+                status: Status::Uncovered(Arc::new(error)),
             },
             Err(failure) => return Err(not_applied(failure)),
         };

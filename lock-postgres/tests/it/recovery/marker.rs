@@ -208,6 +208,11 @@ async fn a_user_that_is_denied_the_marker_gets_locks_and_one_warning() {
             let uncovered = finding(&backend).await;
             assert_eq!(uncovered.verdict, Verdict::Unknown);
             assert_says(&uncovered.text, reason);
+            // No permission helps if the server lacks a function.
+            let advice = uncovered.advice.unwrap();
+            let is_unsupported = ["wal_level", "does not exist"].contains(&reason);
+            assert_eq!(advice.contains("Aurora"), is_unsupported, "{advice}");
+            assert_eq!(advice.contains("let the user"), !is_unsupported, "{advice}");
         }
     }
 }
