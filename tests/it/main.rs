@@ -46,6 +46,8 @@ mod service;
 #[cfg(all(feature = "redis", unix))]
 mod shop;
 mod shop_on_traits;
+#[cfg(feature = "tracing")]
+mod spans;
 mod spawned;
 #[cfg(all(feature = "fred", feature = "postgres", feature = "redis", unix))]
 mod standby;

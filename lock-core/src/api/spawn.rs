@@ -12,6 +12,7 @@ use crate::api::guard::{LockGuard, after_work};
 use crate::api::locks::Locks;
 use crate::engine::shutdown::Call;
 use crate::runtime::timer;
+use crate::telemetry::in_current_span;
 use crate::types::error::LockError;
 
 /// A closure whose future can move to another thread. Stable Rust cannot require that of an
@@ -40,7 +41,7 @@ impl LockGuard {
     /// halfway, such as a payment in a handler that the server drops when its client disconnects.
     ///
     /// The task starts immediately. Only the loss of the lock cancels the body, at its current
-    /// await point.
+    /// await point. With the feature `tracing`, the body runs in the caller's span.
     ///
     /// A [shutdown](Locks::shutdown) counts as a loss, and [`Locks::stop`] waits for the body.
     ///
@@ -82,12 +83,12 @@ impl LockGuard {
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
         let counted = Call::new(Arc::clone(&lease.store().spawned));
         self.begin_work();
-        let task = runtime.spawn(async move {
+        let task = runtime.spawn(in_current_span(async move {
             let _counted = counted;
             let output = self.run_until_lost(pin!(body.start(&self))).await?;
             after_work(self.release_by_policy().await, None)?;
             Ok(output)
-        });
+        }));
         async move {
             task.await
                 .unwrap_or_else(|error| match error.try_into_panic() {

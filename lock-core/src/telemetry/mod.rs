@@ -78,6 +78,18 @@ pub(crate) fn in_acquire_span<F: Future>(_: &LockKey, acquire: F) -> F {
     acquire
 }
 
+/// Runs `work` in the span that is current now, even if another task polls it.
+#[cfg(feature = "tracing")]
+pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
+    tracing::Instrument::in_current_span(work)
+}
+
+/// Runs `work`.
+#[cfg(not(feature = "tracing"))]
+pub(crate) fn in_current_span<F: Future>(work: F) -> F {
+    work
+}
+
 /// An acquisition ended, with all its attempts.
 pub(crate) fn acquired<T>(key: &LockKey, start: Moment, result: &Result<T, LockError>) {
     let outcome = match result {

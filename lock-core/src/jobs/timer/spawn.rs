@@ -14,6 +14,7 @@ use crate::engine::shutdown::InFlight;
 use crate::jobs::once::OncePer;
 use crate::jobs::run::guard::PeriodGuard;
 use crate::runtime::boxed::boxed;
+use crate::telemetry::in_current_span;
 use crate::types::error::LockError;
 
 /// The handle of a background job. Created by [`OncePer::spawn`], and cheap to clone. As in tokio,
@@ -98,7 +99,8 @@ impl OncePer {
     ///
     /// `body` is an `async move` closure, and is cloned for each run: let it capture an `Arc` or a
     /// pool. Its error can be a `std` error, an `anyhow` error, a boxed error or a string. The job
-    /// logs that error with its causes and the job's [name](Self::with_name).
+    /// logs that error with its causes and the job's [name](Self::with_name). With the feature
+    /// `tracing`, each run is in the span of this call.
     ///
     /// A job that can never run ends, and logs why: see [`JobHandle::ended`]. If the first start is
     /// not due yet, the job reads the store once, and logs an error such as a missing table. After
@@ -131,25 +133,27 @@ impl OncePer {
         let handle = JobHandle(Arc::clone(&task.1));
         match Repeater::new(self, true) {
             // `Repeater::new` has verified that there is a runtime.
-            Ok(Some(mut repeater)) => drop(Handle::current().spawn(boxed(async move {
-                let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
-                loop {
-                    let mut run = match repeater.next_run(stop.as_mut()).await {
-                        Ok(Some(run)) => run,
-                        ended => return task.end(ended.err()),
-                    };
-                    run.guard.stop.follow(&task.1.stop);
-                    let body = body.clone();
-                    let body = async {
-                        let result = body.start(&run.guard).await;
-                        result
-                            .map(drop)
-                            .map_err(|error| with_causes(&*error.into_box()))
-                    };
-                    let result = run.poll_body(pin!(body), stop.as_mut()).await;
-                    repeater.finish(run, result, stop.as_mut()).await;
-                }
-            }))),
+            Ok(Some(mut repeater)) => {
+                drop(Handle::current().spawn(boxed(in_current_span(async move {
+                    let mut stop = pin!(repeater.or_shutdown(task.1.stop.closed()));
+                    loop {
+                        let mut run = match repeater.next_run(stop.as_mut()).await {
+                            Ok(Some(run)) => run,
+                            ended => return task.end(ended.err()),
+                        };
+                        run.guard.stop.follow(&task.1.stop);
+                        let body = body.clone();
+                        let body = async {
+                            let result = body.start(&run.guard).await;
+                            result
+                                .map(drop)
+                                .map_err(|error| with_causes(&*error.into_box()))
+                        };
+                        let result = run.poll_body(pin!(body), stop.as_mut()).await;
+                        repeater.finish(run, result, stop.as_mut()).await;
+                    }
+                }))))
+            }
             ended => task.end(ended.err()),
         }
         handle
