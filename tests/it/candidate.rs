@@ -1,6 +1,7 @@
 //! A candidate in the background, in virtual time.
 
 use std::future::pending;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use fencelock::{BackendError, Candidate, LockError, Locks, MemoryBackend, Moment};
@@ -273,4 +274,55 @@ async fn a_candidate_waits_two_minutes_for_a_missing_table() {
         store.heal();
         assert_eq!(candidate.next_term().await.is_some(), survives, "{delay}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_candidate_leads_after_spawned_work_has_failed() {
+    let store = crate::store();
+    let runs = Arc::new(Mutex::new(Vec::new()));
+    let replicas = [0, 1, 2].map(|replica| {
+        let mut candidate = candidate(&store.client());
+        let runs = Arc::clone(&runs);
+        async move {
+            while let Some(term) = candidate.next_term().await {
+                let runs = Arc::clone(&runs);
+                let work = async move {
+                    runs.lock().unwrap().push(replica);
+                    if runs.lock().unwrap().len() > 1 {
+                        pending::<()>().await;
+                    }
+                    sleep(5 * SECOND).await;
+                };
+                tokio::runtime::Handle::current().spawn(async move { term.run(work).await });
+            }
+        }
+    });
+    let _ = timeout(7 * SECOND, futures_util::future::join_all(replicas)).await;
+    let runs = runs.lock().unwrap();
+    assert!(
+        matches!(runs[..], [first, next] if first != next),
+        "{runs:?}"
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_term_goes_on_while_the_program_keeps_it_or_has_run_no_work() {
+    let mut candidate = candidate(&crate::store());
+    let handle = candidate.clone();
+    let observer = candidate.observer();
+    let first = candidate.next_term().await.unwrap().token();
+    let work = async {
+        sleep(100 * SECOND).await;
+        let term = handle.term().unwrap();
+        let clone = term.clone();
+        term.run(async {}).await.unwrap();
+        drop(term);
+        sleep(100 * SECOND).await;
+        assert!(clone.is_held() && clone.token() == first);
+        drop(clone);
+        sleep(SECOND * 3 / 2).await;
+        assert!(!observer.is_leader());
+    };
+    let (next, ()) = tokio::join!(timeout(300 * SECOND, candidate.next_term()), work);
+    assert!(next.unwrap().unwrap().token() > first);
 }

@@ -60,7 +60,7 @@ impl<'a> ElectionLog<'a> {
 
     /// The application waits for the next term, and does not work in the current one.
     pub(crate) fn work_ended(self) {
-        let message = "a leader resigns, because next_term was called after its work had ended";
+        let message = "a leader resigns, because its work has ended while next_term waits";
         self.report(Severity::MissedWork, message, None);
     }
 

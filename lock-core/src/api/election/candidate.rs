@@ -1,6 +1,7 @@
 //! An election candidate that runs in the background, and its handle.
 
 use std::fmt;
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -154,7 +155,7 @@ impl Candidate {
     #[must_use]
     pub fn term(&self) -> Option<Term> {
         let (_, term) = self.state.borrow().latest_term()?;
-        term.is_held().then_some(term)
+        term.is_held().then(|| term.for_program())
     }
 
     /// Waits until this candidate leads in a term that this handle has not returned yet. Returns
@@ -166,8 +167,9 @@ impl Candidate {
     /// none begins within a second, or the interval of
     /// [`with_recheck`](crate::LockOptions::with_recheck).
     ///
-    /// Only the call of this method looks at the work. So if a spawned task does the work, await
-    /// that task first. To wait for the end of a term between two steps, use [`Term::lost`].
+    /// This method looks at the work when it is called. While it waits, it looks again whenever the
+    /// program drops its last clone of the `Term`, as a spawned task does when it ends. So keep the
+    /// `Term` between two steps, and use [`Term::lost`] to wait for its end there.
     ///
     /// After a panic in `Term::run`, the candidate takes part again only when this method is called
     /// again. Until then it is not [listed](Election::listed), and it logs an error.
@@ -190,16 +192,34 @@ impl Candidate {
     /// # Ok(()) }
     /// ```
     pub async fn next_term(&mut self) -> Option<Term> {
-        self.state.send_modify(|state| {
-            state.has_work_loop = true;
-            if let Some((term, _)) = state.latest.as_ref().filter(|_| state.terms == self.seen) {
-                state.idle_after = term.finished_runs().unwrap_or(state.idle_after);
-            }
-        });
+        self.state.send_modify(|state| state.has_work_loop = true);
         let _waiting = Arc::clone(&self.state.borrow().work_waiters);
-        let (number, term) = wait_for_term(&self.state, self.seen).await?;
+        let (number, term) = {
+            let watching = pin!(self.watch_work());
+            let next = pin!(wait_for_term(&self.state, self.seen));
+            let Either::Right((next, _)) = select(watching, next).await;
+            next?
+        };
         self.seen = number;
-        Some(term)
+        Some(term.for_program())
+    }
+
+    /// Tells the candidate's task whenever the work of the term that this handle has returned may
+    /// have ended: now, and each time that the program drops its last clone of that term.
+    async fn watch_work(&self) -> ! {
+        let latest = self.state.borrow().latest_term();
+        if let Some((number, term)) = latest.filter(|(number, _)| *number == self.seen) {
+            loop {
+                let unused = term.unused();
+                self.state.send_modify(|state| {
+                    if state.terms == number {
+                        state.idle_after = term.finished_runs().unwrap_or(state.idle_after);
+                    }
+                });
+                unused.await;
+            }
+        }
+        pending().await
     }
 
     /// Ends the current term, if there is one, and waits for the release of its lock. The next

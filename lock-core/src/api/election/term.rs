@@ -8,6 +8,8 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::SeqCst;
 
 use futures_util::FutureExt as _;
+use tokio::sync::Notify;
+use tokio::sync::futures::Notified;
 
 use crate::api::body::{Held, OwnedBody, run_while_held};
 use crate::api::guard::LockGuard;
@@ -36,13 +38,31 @@ pub struct Term {
     token: FencingToken,
     loss: LossHandle,
     work: Arc<Work>,
+    /// Set for the terms that a candidate has given to the program, and not for its own copies.
+    _in_use: Option<Arc<InUse>>,
 }
 
-/// Counts the calls of [`Term::run`] on all clones of a term.
+/// Counts the calls of [`Term::run`] on all clones of a term, and the clones that the program has.
 #[derive(Debug, Default)]
 struct Work {
     begun: AtomicU64,
     ended: AtomicU64,
+    /// The number of [`InUse`] values.
+    users: AtomicU64,
+    /// Notified when `users` falls to zero.
+    unused: Notify,
+}
+
+/// Shared by a term that the program has received, and by its clones.
+#[derive(Debug)]
+struct InUse(Arc<Work>);
+
+impl Drop for InUse {
+    fn drop(&mut self) {
+        if self.0.users.fetch_sub(1, SeqCst) == 1 {
+            self.0.unused.notify_waiters();
+        }
+    }
 }
 
 /// A call of [`Term::run`] that has neither returned nor been dropped.
@@ -67,7 +87,23 @@ impl Term {
             token: guard.fencing_token()?,
             loss: guard.loss(),
             work: Arc::default(),
+            _in_use: None,
         })
+    }
+
+    /// Marks this value, and its later clones, as the program's.
+    pub(super) fn for_program(self) -> Self {
+        self.work.users.fetch_add(1, SeqCst);
+        Self {
+            _in_use: Some(Arc::new(InUse(Arc::clone(&self.work)))),
+            ..self
+        }
+    }
+
+    /// Resolves when the program drops its last clone of this term. The future sees each such drop
+    /// after this call, even one before its first poll.
+    pub(super) fn unused(&self) -> Notified<'_> {
+        self.work.unused.notified()
     }
 
     /// The number of calls of [`run`](Self::run) so far, or `None` while one of them is running.
@@ -125,8 +161,8 @@ impl Term {
     }
 
     /// Runs `future` while the term is active: see [`LockGuard::run`]. If `future` panics, the term
-    /// ends, so that another candidate does the work. If it returns, the term goes on, unless you
-    /// then call [`Candidate::next_term`](crate::Candidate::next_term).
+    /// ends, so that another candidate does the work. If it returns, the term goes on until
+    /// [`Candidate::next_term`](crate::Candidate::next_term) finds that the work has ended.
     ///
     /// # Errors
     ///
