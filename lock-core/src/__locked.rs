@@ -114,6 +114,7 @@ pub async fn acquire_once(
 /// Runs the body until it is done or the lock is lost. The macro passes a pinned reference, so that
 /// the body is stored once.
 pub async fn run<F: Future>(guard: &LockGuard, body: F) -> Result<F::Output, LockError> {
+    guard.begin_work()?;
     guard.run_until_lost(pin!(body)).await
 }
 
@@ -125,6 +126,7 @@ pub async fn run_once<F: Future>(guard: &PeriodGuard, body: F) -> Result<F::Outp
 
 /// Runs the body until it is done or one of the locks is lost.
 pub async fn run_all<F: Future>(guard: &LockSetGuard, body: F) -> Result<F::Output, LockError> {
+    guard.begin_work()?;
     guard.run_until_lost(pin!(body)).await
 }
 

@@ -1,16 +1,17 @@
 //! The graceful stop: `Locks::stop`.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
-use std::future::pending;
+use std::future::{Pending, pending};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use fencelock::{
-    JobEnd, JobFailure, JobOutcome, LockError, Locks, LossReason, MemoryBackend, Moment, Per,
-    PeriodGuard, locked,
+    GuardPolicy, JobEnd, JobFailure, JobOutcome, LockError, Locks, LossReason, MemoryBackend,
+    Moment, Per, PeriodGuard, locked,
 };
 use futures_util::FutureExt as _;
+use futures_util::future::join_all;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
@@ -348,6 +349,147 @@ async fn a_stop_continues_when_its_future_is_dropped() {
     body.await.unwrap().unwrap();
     sleep(SECOND).await;
     assert!(store.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_cuts_no_body_of_queued_callers_and_of_loops() {
+    let store = crate::store();
+    let locks = Locks::new(store.client());
+    let running = Arc::new(AtomicU32::new(0));
+    let call = |name: u32| {
+        let locks = locks.clone();
+        let running = Arc::clone(&running);
+        async move {
+            let call = locks.run(("lock", name), async |_| {
+                running.fetch_add(1, SeqCst);
+                sleep(SECOND / 2 - name * SECOND / 100).await;
+                running.fetch_sub(1, SeqCst);
+            });
+            call.await
+        }
+    };
+    let callers = (0..200).map(|caller| call(caller % 8));
+    let in_a_loop = async |name| loop {
+        if let Err(error) = call(name).await {
+            return error;
+        }
+    };
+    let election = locks.election("leader");
+    let leader = election.run(async |_| in_a_loop(9).await);
+    let stop = async {
+        sleep(SECOND).await;
+        locks.stop(5 * SECOND).await
+    };
+    let (called, looped, led, has_finished) =
+        tokio::join!(join_all(callers), in_a_loop(8), leader, stop);
+    assert_eq!(running.load(SeqCst), 0, "bodies were cut");
+    assert!(has_finished && store.is_empty());
+    let errors = called.into_iter().filter_map(Result::err);
+    for error in errors.chain([looped, led.unwrap()]) {
+        assert!(matches!(error, LockError::Closed { .. }), "{error}");
+    }
+}
+
+#[locked("decorated", locks = locks)]
+async fn decorated_and_brief(locks: &Locks) -> Result<(), LockError> {
+    Ok(())
+}
+
+/// Starts work in each possible way, and returns the results.
+async fn start_each_kind_of_work(locks: &Locks) -> Vec<Result<(), LockError>> {
+    let expiring = locks.lock("e").with_guard(GuardPolicy::LeaveToExpire);
+    let job = locks.lock("job").once_per(Per::Day);
+    let guard = locks.lock("guard").acquire().await.unwrap();
+    let set_guard = locks.all(["c", "d"]).acquire().await.unwrap();
+    let of_guard = guard.run(async {}).await;
+    let of_set_guard = set_guard.run(async {}).await;
+    vec![
+        locks.run("closure", async |_| ()).await,
+        expiring.run(async |_| ()).await,
+        locks.all(["a", "b"]).run(async |_| ()).await,
+        decorated_and_brief(locks).await,
+        of_guard,
+        of_set_guard,
+        guard.spawn(async |_| ()).await,
+        job.with(async |_| Ok(())).await.map(drop),
+    ]
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_second_half_of_a_stop_refuses_each_kind_of_work() {
+    let store = crate::store();
+    let locks = Locks::new(store.client());
+    let body = begin_body(&locks).await;
+    let late = async {
+        sleep(WORK * 3 / 4).await;
+        let results = Box::pin(start_each_kind_of_work(&locks)).await;
+        // This closure starts its work before its future is polled.
+        let eager = locks.run("eager", |_: &_| -> Pending<()> { panic!("it was called") });
+        for result in results.into_iter().chain([eager.await]) {
+            assert!(
+                matches!(result, Err(LockError::Closed { .. })),
+                "{result:?}"
+            );
+        }
+    };
+    let (has_finished, ()) = tokio::join!(locks.stop(WORK), late);
+    assert!(has_finished && store.is_empty());
+    body.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_refuses_no_call_from_inside_a_body() {
+    for kind in 0..5 {
+        let locks = Locks::new(crate::store());
+        let inner = async || {
+            sleep(3 * LIMIT).await;
+            let results = Box::pin(start_each_kind_of_work(&locks)).await;
+            results.into_iter().collect::<Result<(), _>>()
+        };
+        let lock = locks.lock("outer");
+        let set = locks.all(["outer", "other"]);
+        let job = lock.clone().once_per(Per::Day);
+        let outer = Box::pin(async {
+            match kind {
+                0 => lock.with(async |_| inner().await).await,
+                1 => set.with(async |_| inner().await).await,
+                2 => lock.acquire().await?.run(inner()).await?,
+                3 => set.acquire().await?.run(inner()).await?,
+                _ => job.with(async |_| inner().await).await.map(drop),
+            }
+        });
+        let stop = async {
+            sleep(SECOND).await;
+            locks.stop(4 * LIMIT).await
+        };
+        let (result, has_finished) = tokio::join!(outer, stop);
+        assert!(result.is_ok() && has_finished, "{kind}: {result:?}");
+    }
+}
+
+#[cfg(feature = "blocking")]
+#[tokio::test(start_paused = true)]
+async fn a_stop_refuses_a_blocking_call_unless_it_is_inside_a_body() {
+    let locks = Locks::new(MemoryBackend::new());
+    let blocking = fencelock::blocking::Locks::new(locks.clone()).unwrap();
+    let (start, started) = std::sync::mpsc::channel();
+    let (proceed, may_proceed) = std::sync::mpsc::channel();
+    let outer = std::thread::spawn({
+        let blocking = blocking.clone();
+        move || {
+            blocking.run("outer", |_| {
+                start.send(()).unwrap();
+                may_proceed.recv().unwrap();
+                blocking.run("inner", |_| ())
+            })
+        }
+    });
+    started.recv().unwrap();
+    assert!(timeout(LIMIT * 3 / 4, locks.stop(LIMIT)).await.is_err());
+    let refused = std::thread::spawn(move || blocking.run("other", |_| ())).join();
+    proceed.send(()).unwrap();
+    outer.join().unwrap().unwrap().unwrap();
+    assert!(matches!(refused.unwrap(), Err(LockError::Closed { .. })));
 }
 
 /// The stop and the calls race on several threads.

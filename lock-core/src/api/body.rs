@@ -5,6 +5,7 @@
 //! function that creates a body pins it, and passes a reference to [`run_while_held`]. A body that
 //! the application has created is pinned in [`OwnedBody`].
 
+use std::cell::Cell;
 use std::future::poll_fn;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
@@ -19,13 +20,49 @@ use crate::types::error::{LockError, LossReason};
 /// Running work, for which [`Locks::stop`](crate::Locks::stop) waits until this value is dropped.
 pub(crate) type Work = Call<Arc<InFlight>>;
 
+thread_local! {
+    /// Whether this thread is executing a body that counts as [`Work`].
+    static IS_IN_BODY: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Marks the current thread as executing a body, until it is dropped. A graceful stop never refuses
+/// the calls of such a thread. Never keep this value across an await.
+pub(crate) struct InBody {
+    was_in_body: bool,
+}
+
+impl InBody {
+    pub(crate) fn enter() -> Self {
+        let was_in_body = IS_IN_BODY.replace(true);
+        Self { was_in_body }
+    }
+
+    pub(crate) fn is_entered() -> bool {
+        IS_IN_BODY.get()
+    }
+
+    /// Sets the mark during each poll of `body`.
+    pub(crate) fn run<F: Future>(mut body: Pin<&mut F>) -> impl Future<Output = F::Output> + Unpin {
+        poll_fn(move |context| {
+            let _in_body = Self::enter();
+            body.as_mut().poll(context)
+        })
+    }
+}
+
+impl Drop for InBody {
+    fn drop(&mut self) {
+        IS_IN_BODY.set(self.was_in_body);
+    }
+}
+
 /// Runs `future` as long as `check` succeeds, and calls `check` before each poll. `lost` must
 /// resolve when `check` begins to fail, and not earlier.
 ///
 /// The caller must drop the body before it releases the lock. A `pin!` in the argument list does
 /// that at the end of the statement.
-pub(crate) async fn run_while_held<F: Future>(
-    mut future: Pin<&mut F>,
+pub(crate) async fn run_while_held<F: Future + Unpin>(
+    mut future: F,
     lost: impl Future<Output = LossReason>,
     check: impl Fn() -> Result<(), LockError>,
 ) -> Result<F::Output, LockError> {
@@ -34,7 +71,7 @@ pub(crate) async fn run_while_held<F: Future>(
         // This poll only registers the waker for a loss. `check` decides whether the lock is lost.
         let _ = lost.as_mut().poll(context);
         match check() {
-            Ok(()) => future.as_mut().poll(context).map(Ok),
+            Ok(()) => Pin::new(&mut future).poll(context).map(Ok),
             Err(lost) => Poll::Ready(Err(lost)),
         }
     })
@@ -78,6 +115,7 @@ impl<H: Held, L: Future<Output = LockError>, F: Future> Future for OwnedBody<'_,
             *this.work = None;
             return Poll::Ready(Err(lost));
         }
+        let _in_body = this.work.is_some().then(InBody::enter);
         match catch_unwind(AssertUnwindSafe(|| body.poll(context))) {
             Ok(Poll::Pending) => Poll::Pending,
             Ok(Poll::Ready(output)) => {

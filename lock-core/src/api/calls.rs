@@ -2,12 +2,14 @@
 //! methods of the types that refer to `DistributedLock` for the details.
 
 /// Runs `$body` under `$guard`, gives up the lock or keeps it for `$period`, and evaluates to the
-/// body's output. Returns from the calling function if the lock is lost.
+/// body's output. Returns from the calling function if the lock is lost, or if a stop refuses the
+/// body.
 ///
 /// This is a macro because another `async fn` would store the closure a second time, and would make
 /// the types of nested calls deeper.
 macro_rules! run_body {
     ($guard:ident, $body:ident, $has_failed:expr, $period:expr) => {{
+        $guard.begin_work()?;
         let output = $guard
             .run_until_lost(std::pin::pin!($body(&$guard)))
             .await?;

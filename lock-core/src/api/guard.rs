@@ -4,12 +4,13 @@ use std::convert::Infallible;
 use std::fmt;
 use std::future::{Future, pending, ready};
 use std::pin::{Pin, pin};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use futures_util::future::Either;
 
-use crate::api::body::{Held, OwnedBody, Work, run_while_held};
+use crate::api::body::{Held, InBody, OwnedBody, Work, run_while_held};
 use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
 use crate::engine::lease::{Lease, NewLease};
@@ -402,8 +403,10 @@ impl LockGuard {
     ///
     /// # Errors
     ///
-    /// [`LockError::Lost`] if the lock was lost before `future` was done. In that case `future` is
-    /// dropped at its current await point.
+    /// - [`LockError::Lost`] if the lock was lost before `future` was done. In that case `future`
+    ///   is dropped at its current await point.
+    /// - [`LockError::Closed`] if a [stop](crate::Locks::stop) refuses the work. In that case
+    ///   `future` is never polled.
     ///
     /// # Cancel safety
     ///
@@ -420,7 +423,12 @@ impl LockGuard {
     /// # Ok(()) }
     /// ```
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
-        let loss = async {
+        let work = self.count_work();
+        let is_refused = work.is_none();
+        let loss = async move {
+            if is_refused {
+                return self.refusal();
+            }
             let never = pin!(pending::<Infallible>());
             let Err(lost) = run_while_held(never, self.lost(), || self.check()).await;
             lost
@@ -429,28 +437,40 @@ impl LockGuard {
             body: Some(future),
             loss,
             held: self,
-            work: self.count_work(),
+            work,
         }
     }
 
-    /// Counts work under this guard, so that a graceful stop waits for it. If the stop has already
-    /// finished waiting, the lock is shut down instead, so that the work does not start.
+    /// Counts work under this guard, so that a graceful stop waits for it. Returns `None` if the
+    /// stop refuses the work, which must then not start.
     pub(crate) fn count_work(&self) -> Option<Work> {
-        let work = Call::begin(Arc::clone(&self.lease.store().work));
-        if work.is_none() {
-            self.lease.shut_down();
+        let store = self.lease.store();
+        let is_nested = || self.work.get().is_some() || InBody::is_entered();
+        if store.admits_only_nested_work.load(Ordering::SeqCst) && !is_nested() {
+            return None;
         }
-        work
+        Call::begin(Arc::clone(&store.work))
+    }
+
+    /// The error for work that a stop has refused.
+    pub(crate) fn refusal(&self) -> LockError {
+        let key = self.key().clone();
+        self.check().err().unwrap_or(LockError::Closed { key })
     }
 
     /// Counts the guard itself as work. If the count ended with the body, a graceful stop could
     /// shut the lock down before [`finish`](Self::finish), and finished work would count as lost.
-    pub(crate) fn begin_work(&self) {
-        if self.work.get().is_none()
-            && let Some(work) = self.count_work()
-        {
-            drop(self.work.set(work));
-        }
+    ///
+    /// If a stop refuses the work, the lock is released whatever the policy is, because no work has
+    /// run that it should keep from repeating.
+    pub(crate) fn begin_work(&self) -> Result<(), LockError> {
+        let Some(work) = self.count_work() else {
+            self.lease.release_in_background();
+            let key = self.key().clone();
+            return Err(LockError::Closed { key });
+        };
+        drop(self.work.set(work));
+        Ok(())
     }
 
     /// Takes the count of [`begin_work`](Self::begin_work), for a step that outlasts the guard.
@@ -459,13 +479,13 @@ impl LockGuard {
     }
 
     /// Like [`run`](Self::run), for a body whose caller gives the guard up afterwards. It returns
-    /// the output of `future` even if the lock was lost at the end.
+    /// the output of `future` even if the lock was lost at the end. Call
+    /// [`begin_work`](Self::begin_work) before you create the body.
     pub(crate) fn run_until_lost<F: Future>(
         &self,
         future: Pin<&mut F>,
     ) -> impl Future<Output = Result<F::Output, LockError>> {
-        self.begin_work();
-        run_while_held(future, self.lost(), move || self.check())
+        run_while_held(InBody::run(future), self.lost(), move || self.check())
     }
 
     /// Gives up the lock after the protected code has run. If the code has `failed`, releases the

@@ -62,7 +62,8 @@ impl LockGuard {
     /// - [`LockError::Lost`] if the lock was lost before the body was done. The body may still have
     ///   finished, because the store can reveal a loss at the release. A release that fails is not
     ///   an error.
-    /// - [`LockError::Closed`] if the runtime shut down before the task finished.
+    /// - [`LockError::Closed`] if a [stop](Locks::stop) has refused the body, or if the runtime
+    ///   shut down before the task finished.
     ///
     /// # Panics
     ///
@@ -82,9 +83,10 @@ impl LockGuard {
         let (key, lease) = (self.key().clone(), self.lease());
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
         let counted = Call::new(Arc::clone(&lease.store().spawned));
-        self.begin_work();
+        let begun = self.begin_work();
         let task = runtime.spawn(in_current_span(async move {
             let _counted = counted;
+            begun?;
             let output = self.run_until_lost(pin!(body.start(&self))).await?;
             after_work(self.release_by_policy().await, None)?;
             Ok(output)

@@ -2,6 +2,9 @@
 //!
 //! Each body is counted in `StoreClient::work` from its start until its lock is given up. The stop
 //! closes that counter at a moment when it is zero. So a body either finishes, or never starts.
+//!
+//! A busy process may never reach such a moment. So after half of its limit, the stop refuses new
+//! bodies, and the running ones have the other half to finish.
 
 use std::pin::pin;
 use std::sync::atomic::Ordering;
@@ -10,6 +13,7 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 use crate::api::locks::Locks;
+use crate::runtime::duration::divide;
 use crate::runtime::timer;
 
 impl Locks {
@@ -21,16 +25,19 @@ impl Locks {
     /// 2. The call waits up to `limit` for running work: the closures of `run` and `with`, the
     ///    functions with `#[locked]`, the work of [`LockGuard::spawn`](crate::LockGuard::spawn) and
     ///    [`LockGuard::run`](crate::LockGuard::run), and the runs of jobs. Locks can still be
-    ///    acquired meanwhile, and new work is waited for too. Leaders keep leading.
-    /// 3. It calls [`shutdown`](Self::shutdown), which cancels the work that is left, ends the
+    ///    acquired meanwhile, and leaders keep leading.
+    /// 3. In the first half of `limit`, new work can start, and is waited for too. In the second
+    ///    half, it fails with [`Closed`](crate::LockError::Closed), unless a running body starts
+    ///    it. So choose a limit of at least twice your longest body.
+    /// 4. It calls [`shutdown`](Self::shutdown), which cancels the work that is left, ends the
     ///    terms of leaders, and releases all locks. That takes up to 5 s if the store is silent.
     ///
     /// The call does not wait for a guard that you merely hold, for a caller that is waiting for
     /// its lock, or for the work of a leader. Inside a body, it waits for that body too, and so for
     /// the whole `limit`.
     ///
-    /// The call needs a moment at which no work is running. So first end your own loops that keep
-    /// starting new work, including those of a leader.
+    /// A task that a body has spawned does not count as that body, and neither does code that
+    /// merely holds a guard. Their calls are refused in the second half.
     ///
     /// # Cancel safety
     ///
@@ -70,11 +77,16 @@ impl Locks {
     /// Waits up to `limit` until no work is running, and keeps new work from starting after that.
     async fn finish_work(&self, limit: Duration) -> bool {
         let store = &self.context.store;
-        let finished = pin!(async {
+        let mut finished = pin!(async {
             // This includes a job that is still trying to record its success.
             store.spawned.idle().await;
             store.work.close_when_idle().await;
         });
-        timer::timeout(limit, finished).await.is_some()
+        let half = divide(limit, 2);
+        if timer::timeout(half, finished.as_mut()).await.is_some() {
+            return true;
+        }
+        store.admits_only_nested_work.store(true, Ordering::SeqCst);
+        timer::timeout(half, finished).await.is_some()
     }
 }

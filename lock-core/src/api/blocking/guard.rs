@@ -167,7 +167,7 @@ impl LockGuard {
 
     /// Makes a graceful stop wait for this guard. Fails if it is too late for the work to start.
     pub(super) fn begin_work(&self) -> Result<(), LockError> {
-        self.guard.begin_work();
+        self.guard.begin_work()?;
         self.check()
     }
 }

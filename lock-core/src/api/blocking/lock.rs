@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use super::Inner;
 use super::guard::LockGuard;
+use crate::api::body::InBody;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, RetryPolicy, option_setters,
 };
@@ -225,7 +226,9 @@ fn call_with<T, E: From<LockError>>(
     body: impl FnOnce(&LockGuard) -> Result<T, E>,
 ) -> Result<T, E> {
     guard.begin_work()?;
+    let in_body = InBody::enter();
     let result = body(&guard);
+    drop(in_body);
     guard.finish(result.is_err())?;
     result
 }

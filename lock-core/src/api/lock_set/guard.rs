@@ -6,7 +6,7 @@ use std::pin::{Pin, pin};
 use std::time::Duration;
 
 use super::watch::LossWatch;
-use crate::api::body::{Held, OwnedBody};
+use crate::api::body::{Held, InBody, OwnedBody};
 use crate::api::concurrent::join_in_batches;
 use crate::api::guard::{LockGuard, after_work};
 use crate::types::error::{LockError, LossReason};
@@ -107,8 +107,10 @@ impl LockSetGuard {
     ///
     /// # Errors
     ///
-    /// [`LockError::Lost`] if one of the locks was lost before `future` was done. In that case
-    /// `future` is dropped at its current await point.
+    /// - [`LockError::Lost`] if one of the locks was lost before `future` was done. In that case
+    ///   `future` is dropped at its current await point.
+    /// - [`LockError::Closed`] if a [stop](crate::Locks::stop) refuses the work. In that case
+    ///   `future` is never polled.
     ///
     /// # Cancel safety
     ///
@@ -125,7 +127,13 @@ impl LockSetGuard {
     /// # Ok(()) }
     /// ```
     pub fn run<F: Future>(&self, future: F) -> impl Future<Output = Result<F::Output, LockError>> {
-        let loss = async {
+        let first = self.guards.first();
+        let work = first.and_then(LockGuard::count_work);
+        let refused = first.filter(|_| work.is_none());
+        let loss = async move {
+            if let Some(first) = refused {
+                return first.refusal();
+            }
             let never = pin!(pending::<Infallible>());
             let Err(loss) = LossWatch::new(&self.guards).run(never).await;
             loss.into()
@@ -134,18 +142,27 @@ impl LockSetGuard {
             body: Some(future),
             loss,
             held: self,
-            work: self.guards.first().and_then(LockGuard::count_work),
+            work,
         }
+    }
+
+    /// See [`LockGuard::begin_work`].
+    pub(crate) fn begin_work(&self) -> Result<(), LockError> {
+        let begun = self.guards.first().map_or(Ok(()), LockGuard::begin_work);
+        begun.inspect_err(|_| {
+            for guard in &self.guards {
+                guard.lease().release_in_background();
+            }
+        })
     }
 
     pub(crate) async fn run_until_lost<F: Future>(
         &self,
         future: Pin<&mut F>,
     ) -> Result<F::Output, LockError> {
-        if let Some(first) = self.guards.first() {
-            first.begin_work();
-        }
-        Ok(LossWatch::new(&self.guards).run(future).await?)
+        Ok(LossWatch::new(&self.guards)
+            .run(InBody::run(future))
+            .await?)
     }
 
     /// Releases the locks in batches of 100 to 1,000, and waits for the responses. Takes at most

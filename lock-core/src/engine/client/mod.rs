@@ -90,6 +90,8 @@ pub(crate) struct StoreClient {
     pub(crate) spawned: Arc<InFlight>,
     /// Counts the bodies and the runs of jobs that `Locks::stop` waits for.
     pub(crate) work: Arc<InFlight>,
+    /// Set in the second half of a stop, in which only running bodies may start further work.
+    pub(crate) admits_only_nested_work: AtomicBool,
     /// Whether a shutdown has begun while such work was running.
     pub(crate) has_cancelled_work: AtomicBool,
     /// Closed when `Locks::stop` or a shutdown begins. It stops the jobs and the standbys.
@@ -124,6 +126,7 @@ impl StoreClient {
             job_polls: Arc::default(),
             spawned: Arc::default(),
             work: Arc::default(),
+            admits_only_nested_work: AtomicBool::new(false),
             has_cancelled_work: AtomicBool::new(false),
             stopping: InFlight::default(),
             places: Arc::default(),

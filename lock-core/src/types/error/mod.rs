@@ -131,7 +131,8 @@ pub enum LockError {
         /// The operation.
         what: String,
     },
-    /// The locks, or the backend's client, were shut down.
+    /// The locks, or the backend's client, were shut down. A [stop](crate::Locks::stop) also
+    /// returns this for work that it does not start.
     #[non_exhaustive]
     Closed {
         /// The lock.
