@@ -14,6 +14,8 @@ use lock_core::backend::kit::warn;
 use lock_testkit::eventually_blocking;
 use tokio::time::{sleep, timeout};
 
+mod losses;
+
 const IS_CHILD: &str = "FENCELOCK_TEST_CHILD";
 const MINUTE: Duration = Duration::from_secs(60);
 

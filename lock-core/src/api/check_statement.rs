@@ -82,13 +82,17 @@ impl CheckStatement {
     /// - [`LockError::Unsupported`] for `counted`.
     /// - [`LockError::Invalid`] for any other text than these and `held`.
     pub fn verdict(&self, answer: &str) -> Result<(), LockError> {
-        let (lock, key) = (&self.lock, self.lock.key());
+        let lock = &self.lock;
+        let lost = |reason| {
+            lock.lease.waive_notice();
+            Err(LockError::lost(lock.key(), reason))
+        };
         match answer {
             "held" => lock.check(),
             // If the permit is lost during the transaction, another holder could acquire it.
             "counted" => Err(unsupported(lock, "checking a semaphore in a transaction")),
-            "taken" => Err(LockError::lost(key, LossReason::Taken)),
-            "absent" => Err(LockError::lost(key, LossReason::Absent)),
+            "taken" => lost(LossReason::Taken),
+            "absent" => lost(LossReason::Absent),
             _ => Err(LockError::invalid(
                 "answer",
                 "pass the text of the column `verdict` as it is",

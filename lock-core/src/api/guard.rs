@@ -8,11 +8,13 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use futures_util::future::Either;
 
 use crate::api::body::{Held, InBody, OwnedBody, Work, run_while_held};
 use crate::api::loss_handle::LossHandle;
 use crate::api::ticket::Ticket;
+use crate::engine::lease::unnoticed::UnnoticedLoss;
 use crate::engine::lease::{Lease, NewLease};
 use crate::engine::shutdown::Call;
 use crate::policy::GuardPolicy;
@@ -48,6 +50,10 @@ use crate::types::key::LockKey;
 /// Dropping the guard releases the lock in the background, on the runtime on which it was acquired,
 /// unless the [`GuardPolicy`] says otherwise. A drop never blocks and never panics. To know that
 /// the lock is free, await [`release`](Self::release).
+///
+/// If the lock was lost and no call has told you so, the library logs a warning, or prints it in a
+/// program without a tracing subscriber. That includes a loss that only the release reveals, and
+/// one that a guard which you keep has ignored for up to 10 s.
 ///
 /// A guard may move to other tasks, threads and runtimes.
 ///
@@ -497,7 +503,7 @@ impl LockGuard {
         period: Option<Duration>,
     ) -> Result<(), LockError> {
         if failed {
-            let _ = self.release_by_policy().await;
+            let _ = self.give_up(Self::release_by_policy).await;
             return Ok(());
         }
         self.check()?;
@@ -507,6 +513,21 @@ impl LockGuard {
             None => self.release_by_policy().await,
         };
         after_work(ended, period)
+    }
+
+    /// Ends the lock with `release`, for a caller that cannot return a loss. It is logged instead.
+    pub(crate) fn give_up<F: Future<Output = Result<(), LockError>>>(
+        self,
+        release: impl FnOnce(Self) -> F,
+    ) -> impl Future<Output = F::Output> {
+        let lease = self.lease();
+        release(self).inspect(move |released| drop(UnnoticedLoss::new(&lease, released)))
+    }
+
+    /// For a guard of the library that protects no work, so that its loss needs no report.
+    pub(crate) fn without_notice(self) -> Self {
+        self.lease.waive_notice();
+        self
     }
 
     /// Releases the lock as the policy says. The work counts as ended at this call, and not at the

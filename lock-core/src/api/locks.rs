@@ -285,6 +285,7 @@ impl Locks {
             have_ended
         });
         let is_done = timer::timeout(SHUTDOWN_LIMIT, done).await == Some(true);
+        store.losses.report_unnoticed();
         is_done && !self.has_unrecorded_job()
     }
 

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
+use tokio::task::JoinError;
 
 use crate::api::guard::{LockGuard, after_work};
 use crate::api::locks::Locks;
+use crate::engine::lease::unnoticed::UnnoticedLoss;
 use crate::engine::shutdown::Call;
 use crate::runtime::timer;
 use crate::telemetry::in_current_span;
@@ -71,7 +73,8 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the body keeps running, and its result is dropped.
+    /// If the future is dropped, the body keeps running, and its result is dropped. A loss is then
+    /// logged.
     pub fn spawn<T, F>(
         self,
         body: F,
@@ -80,23 +83,30 @@ impl LockGuard {
         T: Send + 'static,
         F: AsyncFnOnce(&Self) -> T + for<'a> SendBody<'a, T> + Send + 'static,
     {
-        let (key, lease) = (self.key().clone(), self.lease());
+        let key = self.key().clone();
+        let lease = self.lease();
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
         let counted = Call::new(Arc::clone(&lease.store().spawned));
         let begun = self.begin_work();
         let task = runtime.spawn(in_current_span(async move {
             let _counted = counted;
-            begun?;
-            let output = self.run_until_lost(pin!(body.start(&self))).await?;
-            after_work(self.release_by_policy().await, None)?;
-            Ok(output)
+            let result = async move {
+                begun?;
+                let output = self.run_until_lost(pin!(body.start(&self))).await?;
+                after_work(self.release_by_policy().await, None).map(|()| output)
+            };
+            let result = result.await;
+            (UnnoticedLoss::new(&lease, &result), result)
         }));
         async move {
-            task.await
-                .unwrap_or_else(|error| match error.try_into_panic() {
-                    Ok(panic) => resume_unwind(panic),
-                    Err(_) => Err(LockError::Closed { key }),
-                })
+            match task.await.map_err(JoinError::try_into_panic) {
+                Ok((loss, result)) => {
+                    loss.dismiss();
+                    result
+                }
+                Err(Ok(panic)) => resume_unwind(panic),
+                Err(Err(_cancelled)) => Err(LockError::Closed { key }),
+            }
         }
     }
 }

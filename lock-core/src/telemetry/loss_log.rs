@@ -1,4 +1,5 @@
-//! Warnings about lost locks: one for all locks that are lost in an outage.
+//! Warnings about lost locks: one for all locks that are lost in an outage, and a limited number
+//! for the losses that no holder has noticed.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
@@ -7,7 +8,7 @@ use std::time::Duration;
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
 use crate::telemetry;
-use crate::types::error::{BackendError, LossReason};
+use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
 
 /// An outage is over when no lock was lost for this time.
@@ -28,6 +29,15 @@ pub(crate) struct LossLog {
     left_to_expire: Mutex<Option<Moment>>,
     /// The error of the last call that renewed locks. `None` if that call succeeded.
     renewal_error: Mutex<Option<BackendError>>,
+    unnoticed: Mutex<Unnoticed>,
+}
+
+/// The losses that no call has returned.
+#[derive(Default)]
+struct Unnoticed {
+    last_report: Option<Moment>,
+    /// How many losses have occurred since that report, and the description of the last one.
+    unreported: Option<(u64, String)>,
 }
 
 /// Locks that were lost for the same reason.
@@ -56,7 +66,7 @@ impl LossLog {
         granted: Moment,
         reason: LossReason,
     ) {
-        let is_lost = !matches!(reason, LossReason::Released | LossReason::ShutDown);
+        let is_lost = reason.is_loss();
         if is_lost || cfg!(feature = "metrics") {
             let now = Moment::now();
             let held = granted.until(&now);
@@ -69,6 +79,33 @@ impl LossLog {
         // Decrement after adding the loss, so that the last of several threads reports all losses.
         if self.held.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.report(|_| true);
+        }
+    }
+
+    /// A lock was lost, and no call returns that. `key` is set if the log may show it. A loss that
+    /// closely follows a report is only counted, and is part of the next one.
+    pub(crate) fn unnoticed(&self, key: Option<&LockKey>, reason: LossReason) {
+        let description = match key {
+            Some(key) => LockError::lost(key, reason).to_string(),
+            None => reason.to_string(),
+        };
+        let mut unnoticed = lock(&self.unnoticed);
+        let count = unnoticed.unreported.take().map_or(0, |(count, _)| count);
+        unnoticed.unreported = Some((count.saturating_add(1), description));
+        let now = Moment::now();
+        let last_report = unnoticed.last_report;
+        if last_report.is_none_or(|last| last.until(&now) >= QUIET) {
+            unnoticed.last_report = Some(now);
+            drop(unnoticed);
+            self.report_unnoticed();
+        }
+    }
+
+    /// Reports the unnoticed losses that were only counted so far.
+    pub(crate) fn report_unnoticed(&self) {
+        let unreported = lock(&self.unnoticed).unreported.take();
+        if let Some((count, description)) = unreported {
+            telemetry::unnoticed_losses(count, description);
         }
     }
 

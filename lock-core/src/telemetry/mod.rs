@@ -207,6 +207,26 @@ pub(crate) fn lost(count: u64, reason: LossReason, held: Duration, cause: Option
     });
 }
 
+/// No call has returned the loss of `count` locks. `description` is that of the last loss.
+pub(crate) fn unnoticed_losses(count: u64, description: String) {
+    let message = match count {
+        1 => "a lock was lost, and its holder has not noticed, so its work may have overlapped \
+              with another holder's"
+            .to_owned(),
+        _ => format!(
+            "{count} locks were lost, and their holders have not noticed, so their work may have \
+             overlapped with other holders'"
+        ),
+    };
+    let report = Report {
+        severity: Severity::MissedWork,
+        message: &message,
+        reason: Some(description),
+        ..Report::default()
+    };
+    report.send();
+}
+
 /// A lease was handed off to the next waiter of this process.
 pub(crate) fn handed_off(key: &LockKey) {
     catch_panic(|| {

@@ -460,6 +460,6 @@ fn replace_listing(state: &watch::Sender<State>, mut listing: Listing) -> Listin
 
 async fn release(guard: Option<LockGuard>) {
     if let Some(guard) = guard {
-        let _ = guard.release().await;
+        let _ = guard.give_up(LockGuard::release).await;
     }
 }

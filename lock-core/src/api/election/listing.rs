@@ -131,7 +131,7 @@ async fn stay_listed(election: Election, held: Arc<Mutex<Option<LockGuard>>>) {
     };
     let (store, mut has_warned) = (election.lock.store(), false);
     while !store.is_closed() {
-        match list.acquire().await {
+        match list.acquire().await.map(LockGuard::without_notice) {
             Ok(guard) => {
                 let loss = guard.loss();
                 (*lock(&held), has_warned) = (Some(guard), false);

@@ -56,7 +56,7 @@ impl LockSetGuard {
     /// Whether all locks are still held: see [`LockGuard::is_held`]. Once false, it stays false.
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.guards.iter().all(LockGuard::is_held)
+        self.check().is_ok()
     }
 
     /// Like [`is_held`](Self::is_held), for use with `?`.
@@ -65,7 +65,13 @@ impl LockSetGuard {
     ///
     /// [`LockError::Lost`] with the lock that was lost, and the reason.
     pub fn check(&self) -> Result<(), LockError> {
-        self.guards.iter().try_for_each(LockGuard::check)
+        let held = self.guards.iter().try_for_each(LockGuard::check);
+        // One error tells the holder about the whole set.
+        held.inspect_err(|_| {
+            self.guards
+                .iter()
+                .for_each(|guard| guard.lease().waive_notice())
+        })
     }
 
     /// Returns how long all locks remain held without a renewal, or zero if one of them is lost.
@@ -245,10 +251,15 @@ impl LockSetGuard {
         period: Option<Duration>,
     ) -> Result<(), LockError> {
         let _work = self.guards.first_mut().and_then(LockGuard::take_work);
-        let held = if failed { Ok(()) } else { self.check() };
-        if failed || held.is_err() {
+        if failed {
+            let give_up = |guard: LockGuard| guard.give_up(LockGuard::release_by_policy);
+            let released = self.guards.into_iter().map(give_up);
+            join_in_batches(released.collect(), self.op_timeout).await;
+            return Ok(());
+        }
+        if let Err(lost) = self.check() {
             self.release_by_policy().await;
-            return held;
+            return Err(lost);
         }
         let ended = match period {
             Some(period) => self.keep_each(period).await,

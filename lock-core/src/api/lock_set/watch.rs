@@ -78,7 +78,10 @@ impl LossWatch {
                 future.as_mut().poll(context).map(|output| Ok(Some(output)))
             });
             let step = timer::timeout_from(Some(now), timer_end.left(&now), step).await;
-            if let Some(output) = step.transpose()?.flatten() {
+            // One error tells the holder about the whole set.
+            let waive_notices =
+                |_: &Loss| self.leases.iter().for_each(|lease| lease.waive_notice());
+            if let Some(output) = step.transpose().inspect_err(waive_notices)?.flatten() {
                 return Ok(output);
             }
         }

@@ -352,6 +352,7 @@ impl<'a> Acquirer<'a> {
         // get ahead of this caller.
         let queues = &self.context.queues;
         let entered = queues.reenter(self.key, rank, timeout, self.requirements());
+        lease.waive_notice();
         lease.release_on(&self.schedule, LossReason::Released);
         Ok(Handoff::Requeued(entered))
     }

@@ -21,7 +21,7 @@
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use super::state::{EntryState, State, StateGuard, Transfer};
+use super::state::{EntryState, HolderState, State, StateGuard, Transfer};
 use super::{HeadPosition, Lease, SIGNAL_LEAD, Schedule};
 use crate::engine::client::InFlightCall;
 use crate::engine::queue::{AfterUnlock, HandoffRequirements, Holding, OFFER_TIMEOUT};
@@ -320,10 +320,10 @@ impl Lease {
     /// Automatic renewals are suspended until this method has finished. If they continued, a future
     /// that is never polled again would keep the lock forever, without ever returning a guard.
     pub(crate) async fn renew_after_handoff(self: &Arc<Self>) -> Result<(), LockError> {
-        self.state().awaits_holder = true;
+        self.state().holder = HolderState::Awaited;
         self.renew_fully().await?;
         let mut state = self.state();
-        state.awaits_holder = false;
+        state.holder = HolderState::OwedNotice;
         self.schedule_renewal(&mut state, Moment::now());
         Ok(())
     }

@@ -25,6 +25,7 @@
 //! | `pin.rs` | keeps the entry from passing to another holder, so that writes can depend on it |
 //! | `release.rs` | the end: released by the holder or a shutdown, left to expire, or moved to another process |
 //! | `work_end.rs` | whether the response to a release proves a loss |
+//! | `unnoticed.rs` | the report of a loss that no call returns |
 //! | `closed.rs` | the end of a job, which records its success before the release |
 //! | `keep.rs` | `keep_for`: keeps the entry after the lease, until a period is over |
 
@@ -63,6 +64,7 @@ mod release;
 mod renewal;
 mod renewer;
 mod state;
+pub(crate) mod unnoticed;
 mod update;
 mod validity;
 mod work_end;
@@ -144,6 +146,7 @@ impl NewLease {
 impl Drop for NewLease {
     fn drop(&mut self) {
         if !self.is_received {
+            self.lease.waive_notice();
             self.lease.release_in_background();
         }
     }
@@ -244,6 +247,7 @@ impl Lease {
         if remaining.is_zero() {
             // End the lease now, so that a late response to a renewal cannot make it valid again.
             self.check_deadline(&mut state, now);
+            state.settle_notice();
         }
         remaining
     }
@@ -253,10 +257,8 @@ impl Lease {
         let mut state = self.state();
         let now = Moment::now();
         self.check_deadline(&mut state, now);
-        match state.ended {
-            Some(reason) => Err(reason),
-            None => Ok(state.remaining(&self.options, now)),
-        }
+        state.check()?;
+        Ok(state.remaining(&self.options, now))
     }
 
     pub(crate) fn check_held(&self) -> Result<Duration, LockError> {

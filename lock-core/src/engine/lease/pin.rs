@@ -38,9 +38,7 @@ impl Lease {
         }
         let mut state = self.state();
         self.check_deadline(&mut state, Moment::now());
-        if let Some(reason) = state.ended {
-            return Err(self.lost(reason));
-        }
+        state.check().map_err(|reason| self.lost(reason))?;
         state.transfer = Transfer::Forbidden;
         Ok(fencing.first())
     }

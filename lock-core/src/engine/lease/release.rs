@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 
 use super::state::{EntryState, Transfer};
+use super::unnoticed::{Releasing, UnnoticedLoss};
 use super::work_end::WorkEnd;
 use super::{HeadPosition, Lease, Schedule};
 use crate::backend::Ownership;
@@ -102,7 +103,9 @@ impl Lease {
     /// renewal or extension whose response is missing may have made the entry last longer than the
     /// holder expects. In that case, a background task shortens the entry to the expected expiry.
     pub(crate) fn leave_to_expire(self: &Arc<Self>) {
+        let work_end = self.take_notice();
         let plan = self.close(LossReason::Released);
+        self.report_in_background(work_end, None);
         let ReleasePlan::Send {
             now, latest_expiry, ..
         } = plan
@@ -139,14 +142,23 @@ impl Lease {
                 successor,
                 call,
             } => (now, latest_expiry, successor, call),
-            ReleasePlan::Gone(found) => return self.release_result(work_end, Ok(found)),
+            ReleasePlan::Gone(found) => {
+                self.waive_notice();
+                return self.release_result(work_end, Ok(found));
+            }
             // A shutdown that releases the lock after the work is no loss.
             ReleasePlan::AlreadyClosed => return work_end.check(self),
         };
+        if matches!(work_end, WorkEnd::Lost(_)) {
+            self.waive_notice();
+        }
         if !self.schedule.spawner().is_here()
             && let Err(error) = self.context.schedule(&self.key)
         {
-            drop(self.cleanup(&self.schedule, latest_expiry, Some(successor)));
+            // The caller gets a loss that is known now, but not one that the release reveals.
+            let unreturned = work_end.check(self).is_ok().then_some(work_end);
+            let releasing = Releasing::new(self, successor, unreturned);
+            drop(self.cleanup(&self.schedule, latest_expiry, Some(releasing)));
             return self.release_result(work_end, Err(error));
         }
         let call = async move {
@@ -157,10 +169,12 @@ impl Lease {
                 cleanup.cancel();
             }
             drop(successor);
-            response
+            let result = lease.release_result(work_end, response);
+            (UnnoticedLoss::new(lease, &result), result)
         };
-        let response = Shield::new(self.schedule.runtime(), call).await;
-        self.release_result(work_end, response)
+        let (loss, result) = Shield::new(self.schedule.runtime(), call).await;
+        loss.dismiss();
+        result
     }
 
     /// Sends the release, and waits at most one operation timeout for the response. The timeout
@@ -193,18 +207,23 @@ impl Lease {
     /// the lease was acquired on a different runtime, both runtimes send the release, because
     /// either of them may be about to shut down.
     pub(crate) fn release_on(self: &Arc<Self>, schedule: &Arc<Schedule>, reason: LossReason) {
-        if let ReleasePlan::Send {
-            latest_expiry,
-            successor,
-            call: _call,
-            ..
-        } = self.close(reason)
-        {
-            let cleanup = self.cleanup(schedule, latest_expiry, Some(successor));
-            if !Arc::ptr_eq(schedule, &self.schedule) {
-                drop(cleanup.repeated());
-                drop(self.cleanup(&self.schedule, latest_expiry, None));
+        let work_end = self.take_notice();
+        match self.close(reason) {
+            ReleasePlan::Send {
+                latest_expiry,
+                successor,
+                call: _call,
+                ..
+            } => {
+                let releasing = Releasing::new(self, successor, work_end);
+                let cleanup = self.cleanup(schedule, latest_expiry, Some(releasing));
+                if !Arc::ptr_eq(schedule, &self.schedule) {
+                    drop(cleanup.repeated());
+                    drop(self.cleanup(&self.schedule, latest_expiry, None));
+                }
             }
+            ReleasePlan::Gone(found) => self.report_in_background(work_end, Some(found)),
+            ReleasePlan::AlreadyClosed => self.report_in_background(work_end, None),
         }
     }
 
@@ -220,7 +239,7 @@ impl Lease {
 
     /// Returns a guard that releases the entry in a background task when it is dropped.
     ///
-    /// `successor` blocks the wait queue: no waiter of this process sends an attempt until it is
+    /// `releasing` blocks the wait queue: no waiter of this process sends an attempt until it is
     /// dropped. The background task keeps it until the first release request has finished. The task
     /// also keeps the lease alive until then. If the lease were dropped, the waiters would consider
     /// it expired and send an attempt too early.
@@ -228,8 +247,8 @@ impl Lease {
         self: &'a Arc<Self>,
         schedule: &'a Schedule,
         latest_expiry: Deadline,
-        successor: Option<Successor>,
-    ) -> CleanupGuard<'a, (Successor, Arc<Self>)> {
+        releasing: Option<Releasing>,
+    ) -> CleanupGuard<'a, Releasing> {
         CleanupGuard::for_entry(
             &self.context.store,
             schedule.releases(),
@@ -237,7 +256,7 @@ impl Lease {
             &self.owner,
             self.options.timeouts(),
             latest_expiry,
-            successor.map(|successor| (successor, Arc::clone(self))),
+            releasing,
         )
     }
 
@@ -249,9 +268,7 @@ impl Lease {
         let mut state = self.state();
         let now = Moment::now();
         self.check_deadline(&mut state, now);
-        if let Some(reason) = state.ended {
-            return Err(self.lost(reason));
-        }
+        state.check().map_err(|reason| self.lost(reason))?;
         if state.transfer == Transfer::Forbidden {
             return Err(self.unsupported("a ticket for a lock that has a write condition"));
         }

@@ -21,7 +21,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::state::{EntryState, NextRenewal, Route, StateGuard};
+use super::state::{EntryState, HolderState, NextRenewal, Route, StateGuard};
 use super::validity::Sent;
 use super::{Lease, QueueHead, RETRY_PAUSE, SIGNAL_LEAD};
 use crate::backend::{Ownership, Renew};
@@ -164,6 +164,7 @@ impl Lease {
             return None;
         }
         self.check_deadline(&mut state, now);
+        self.schedule_notice(&mut state);
         if state.is_updating {
             state.renewal = NextRenewal::Blocked;
         } else if state.renewal == NextRenewal::Queued {
@@ -201,7 +202,7 @@ impl Lease {
     /// holder has reported no progress for too long, and resume when it next calls `checkpoint`.
     fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
         state.ended.is_none()
-            && !state.awaits_holder
+            && state.holder != HolderState::Awaited
             && self.options.renewal_interval(self.options.ttl()).is_some()
             && !state.validity.is_capped()
             && !state.is_stuck(&self.options, now)
@@ -214,10 +215,11 @@ impl Lease {
     ///
     /// If this returns `Some`, the caller must call [`finish_renewal`](Self::finish_renewal) or
     /// [`abandon_renewal`](Self::abandon_renewal).
-    pub(super) fn start_renewal(&self, now: Moment) -> Option<(Sent, Route, Duration)> {
+    pub(super) fn start_renewal(self: &Arc<Self>, now: Moment) -> Option<(Sent, Route, Duration)> {
         let mut state = self.state();
         state.clear_renewal();
         self.check_deadline(&mut state, now);
+        self.schedule_notice(&mut state);
         if !self.may_renew(&state, now) {
             return None;
         }
@@ -244,6 +246,7 @@ impl Lease {
     ) -> bool {
         let took = sent.at().until(&now);
         let mut state = self.apply(sent, outcome, now);
+        self.schedule_notice(&mut state);
         state.is_updating = false;
         state.route = route;
         state.clear_renewal();

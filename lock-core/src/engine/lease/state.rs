@@ -31,9 +31,7 @@ pub(super) struct State {
     /// woken. A lease sends only one request at a time.
     pub(super) update_awaited: bool,
     pub(super) transfer: Transfer,
-    /// Whether the lease was handed off with too little time left, and is being renewed before the
-    /// new holder gets its guard. Automatic renewals are suspended during that renewal.
-    pub(super) awaits_holder: bool,
+    pub(super) holder: HolderState,
     pub(super) renewal: NextRenewal,
     pub(super) route: Route,
     /// When the holder last reported progress, if it did.
@@ -45,6 +43,21 @@ pub(super) struct State {
     /// number changes whenever the queue gets a new head. A release needs it to unblock the queue,
     /// so that the next waiter can proceed. Zero if this lease does not block the queue.
     pub(super) queue_generation: u64,
+}
+
+/// Whether the lease has a holder yet, and whether that holder must still learn of a loss: see
+/// `unnoticed.rs`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum HolderState {
+    /// The lease was handed off with too little time left, and is being renewed before the new
+    /// holder gets its guard. Automatic renewals are suspended during that renewal.
+    Awaited,
+    /// A loss must reach the holder or the log.
+    OwedNotice,
+    /// The lease is lost, and a task reports that unless the holder notices it first.
+    NoticeScheduled,
+    /// A loss needs no further notice.
+    Settled,
 }
 
 /// How the entry may pass to another holder without a release. A lease only ever moves to a later,
@@ -157,13 +170,23 @@ impl<'a> StateGuard<'a> {
         self.notify_updates();
     }
 
+    /// Fails if the lease has ended. The holder must get that error, because a loss then counts as
+    /// noticed.
+    pub(super) fn check(&mut self) -> Result<(), LossReason> {
+        let Some(reason) = self.ended else {
+            return Ok(());
+        };
+        self.settle_notice();
+        Err(reason)
+    }
+
     /// Ends `lease`, to which this state belongs. If the lock was lost, the next waiter becomes the
     /// queue head immediately. If it is being released, the wait queue stays blocked until the
     /// store has responded, because an attempt that is sent before then would find the lock busy.
     pub(super) fn end(&mut self, lease: &'a Lease, reason: LossReason) {
         self.ended = Some(reason);
         self.validity.end();
-        if !matches!(reason, LossReason::Released | LossReason::ShutDown) {
+        if reason.is_loss() {
             self.notify.head_position = lease.take_head_position(&mut self.state);
         }
         self.notify.ended = Some((lease, self.granted, reason));
@@ -209,7 +232,7 @@ impl State {
             is_updating: false,
             update_awaited: false,
             transfer: Transfer::Allowed,
-            awaits_holder: false,
+            holder: HolderState::OwedNotice,
             last_progress: None,
             ended: None,
             entry: EntryState::Open,

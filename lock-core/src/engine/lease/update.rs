@@ -265,8 +265,8 @@ impl Lease {
         self.check_deadline(&mut state, now);
         // Check again that the lease has not ended. This code runs in a background task, so the
         // holder may have released the lock after it called a method such as `extend`.
-        if let Some(reason) = state.ended.filter(|_| update.for_holder) {
-            return Err(self.lost(reason));
+        if update.for_holder {
+            state.check().map_err(|reason| self.lost(reason))?;
         }
         if update.give_up.left(&now).is_zero() {
             return Err(self.update_in_progress());
@@ -300,6 +300,7 @@ impl Lease {
         let ttl = sent.ttl();
         let mut state = self.apply(sent, &outcome, now);
         if let Some(reason) = outcome.loss() {
+            state.settle_notice();
             return Err(self.lost(reason));
         }
         outcome.into_result(&self.key)?;
@@ -309,10 +310,10 @@ impl Lease {
         if update.how == Renew::Exactly || ttl >= self.options.ttl() {
             self.schedule_renewal(&mut state, now);
         }
-        match state.ended.filter(|_| update.for_holder) {
-            Some(reason) => Err(self.lost(reason)),
-            None => Ok(()),
+        if update.for_holder {
+            state.check().map_err(|reason| self.lost(reason))?;
         }
+        Ok(())
     }
 
     /// The error for an extension that is rejected because an earlier request to shorten the entry

@@ -5,6 +5,7 @@
 //! the two cases apart, because an entry cannot expire before it.
 
 use super::Lease;
+use super::state::StateGuard;
 use crate::backend::Ownership;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::{LockError, LossReason};
@@ -30,9 +31,12 @@ impl Lease {
     /// Returns the state of the lease now. Call it when the work ends, and not when the release is
     /// sent, which can be much later.
     pub(crate) fn work_end(&self) -> WorkEnd {
-        let mut state = self.state();
+        self.work_end_in(&mut self.state())
+    }
+
+    pub(super) fn work_end_in<'a>(&'a self, state: &mut StateGuard<'a>) -> WorkEnd {
         let now = Moment::now();
-        self.check_deadline(&mut state, now);
+        self.check_deadline(state, now);
         match state.ended {
             Some(reason) => WorkEnd::Lost(reason),
             None => WorkEnd::HeldUntil(now.after(state.remaining(&self.options, now))),

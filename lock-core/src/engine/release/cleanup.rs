@@ -35,9 +35,20 @@ use crate::types::owner::Owner;
 /// sooner was probably rejected.
 const SLOW_FAILURE: Duration = Duration::from_millis(100);
 
+/// A value that a background release keeps until its first request gets a response or fails.
+pub(crate) trait UntilResponse: Send + Sync + 'static {
+    /// `found` is the store's response, unless there was none, or an earlier release may have
+    /// removed the entry.
+    fn finish(self, found: Option<Ownership>);
+}
+
+impl UntilResponse for () {
+    fn finish(self, _: Option<Ownership>) {}
+}
+
 /// A drop guard that spawns a background task to release an owner's entry, unless `cancel` was
 /// called. The task runs on the runtime of the [`ReleaseLimiter`].
-pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
+pub(crate) struct CleanupGuard<'a, K: UntilResponse = ()> {
     store: &'a Arc<StoreClient>,
     releases: &'a Arc<ReleaseLimiter>,
     key: &'a LockKey,
@@ -54,7 +65,7 @@ pub(crate) struct CleanupGuard<'a, K: Send + Sync + 'static = ()> {
 
 /// The background task that releases one owner's entry. A [`CleanupGuard`] spawns it when it is
 /// dropped.
-struct BackgroundRelease<T> {
+struct BackgroundRelease<K> {
     store: Arc<StoreClient>,
     releases: Arc<ReleaseLimiter>,
     key: LockKey,
@@ -65,9 +76,12 @@ struct BackgroundRelease<T> {
     /// Whether the attempt that creates the entry may still be in transit. If so, one release is
     /// not enough, because the entry may appear after that release.
     may_appear_later: bool,
-    /// A value that is kept alive until the first release request gets a response or fails. For
-    /// example, it can be a guard that makes the waiters of this process wait until it is dropped.
-    until_response: Option<T>,
+    /// For example, a guard that makes the waiters of this process wait until it is dropped.
+    until_response: Option<K>,
+    /// Dropped together with `until_response`.
+    first_done: Option<oneshot::Sender<()>>,
+    /// The response to the only release that can have removed the entry.
+    found: Option<Ownership>,
     /// Whether another release of this entry was sent, which may have removed it.
     is_repeated: bool,
     /// How long the last request for this entry took.
@@ -114,7 +128,7 @@ impl<'a> CleanupGuard<'a> {
     }
 }
 
-impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
+impl<'a, K: UntilResponse> CleanupGuard<'a, K> {
     /// Creates the guard for an entry that exists, and may last until `latest_expiry`.
     ///
     /// `keep` is an optional value for the background release task to hold. It also determines how
@@ -191,7 +205,9 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
             is_repeated: self.is_repeated,
-            until_response: Some((first_done, self.keep.take())),
+            until_response: self.keep.take(),
+            first_done,
+            found: None,
             took,
             call: Some(self.store.owned_call()),
             error: None,
@@ -202,13 +218,13 @@ impl<'a, K: Send + Sync + 'static> CleanupGuard<'a, K> {
     }
 }
 
-impl<K: Send + Sync + 'static> Drop for CleanupGuard<'_, K> {
+impl<K: UntilResponse> Drop for CleanupGuard<'_, K> {
     fn drop(&mut self) {
         self.spawn(None, Duration::ZERO);
     }
 }
 
-impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
+impl<K: UntilResponse> Job for BackgroundRelease<K> {
     type Output = ();
 
     async fn run(&mut self, delay: Option<EndDelay>) {
@@ -224,8 +240,10 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
             Some(_) => boxed(self.release_before_exit()).await,
             None => self.release().await,
         };
-        drop((self.until_response.take(), delay));
-        self.is_repeated = true;
+        if let Some(kept) = self.until_response.take() {
+            kept.finish(self.found);
+        }
+        drop((self.first_done.take(), delay));
         if self.may_appear_later {
             boxed(self.watch_for_entry(last, was_slow)).await;
             return;
@@ -244,7 +262,7 @@ impl<T: Send + Sync + 'static> Job for BackgroundRelease<T> {
     }
 }
 
-impl<T: Send + Sync> BackgroundRelease<T> {
+impl<K: UntilResponse> BackgroundRelease<K> {
     /// Cleans up after an attempt that got no response, by sending repeated release requests. One
     /// release is not enough, because the attempt may reach the store later and create its entry
     /// then. `last` is the result of the first release, which the caller has already sent.
@@ -372,10 +390,15 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             .for_lock(self.timeouts)
             .with_permit(request_permit)
             .failing_fast();
+        // Set before the request is sent, because this job starts again if its runtime ends.
+        let is_repeated = std::mem::replace(&mut self.is_repeated, true);
         let release = pin!(self.store.release(&self.key, &self.owner, budget));
         let outcome = permit.run(timeout, release).await;
         self.took = start.elapsed();
         self.error = outcome.error().cloned();
+        if let Outcome::Answered(found) = outcome {
+            self.found = Some(found).filter(|found| *found == Ownership::Held || !is_repeated);
+        }
         let release_outcome = match outcome {
             Outcome::Answered(Ownership::Held) => ReleaseOutcome::Gone,
             Outcome::Answered(_) => ReleaseOutcome::NotFound,
@@ -386,7 +409,7 @@ impl<T: Send + Sync> BackgroundRelease<T> {
             let response = match outcome {
                 // An earlier release may have removed the entry, so a missing entry does not mean
                 // that the lock was lost.
-                Outcome::Answered(_) if self.is_repeated => Ok(Ownership::Held),
+                Outcome::Answered(_) if is_repeated => Ok(Ownership::Held),
                 outcome => outcome.into_result(&self.key),
             };
             self.store.count_release(&self.key, &response);

@@ -301,7 +301,8 @@ impl DistributedLock {
             .ok()?;
         // The marker of a dead holder expires shortly after its lock.
         let wait = ResolvedOptions::new(self.options()).ok()?.op_timeout();
-        note.with_wait(wait).acquire().await.ok()
+        let marker = note.with_wait(wait).acquire().await;
+        marker.ok().map(LockGuard::without_notice)
     }
 
     pub(crate) fn labelled_note(

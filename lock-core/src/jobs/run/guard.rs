@@ -281,7 +281,11 @@ impl PeriodGuard {
         if let Some(running) = self.running {
             let _ = running.release().await;
         }
-        let _ = self.guard.release().await;
+        if cause == JobFailure::Lost {
+            let _ = self.guard.release().await;
+        } else {
+            let _ = self.guard.give_up(LockGuard::release).await;
+        }
     }
 
     /// Runs the job's body until it is done, the lock is lost, or a shutdown begins.

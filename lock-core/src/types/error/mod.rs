@@ -353,6 +353,13 @@ pub enum LossReason {
     Released,
 }
 
+impl LossReason {
+    /// Whether the lock was lost, and not given up by its holder or a shutdown.
+    pub(crate) const fn is_loss(self) -> bool {
+        !matches!(self, Self::Released | Self::ShutDown)
+    }
+}
+
 impl fmt::Display for LossReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
