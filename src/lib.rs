@@ -6,7 +6,7 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! // Or "redis://127.0.0.1:6379", or "postgres://app@127.0.0.1/shop".
-//! let locks = fencelock::connect("memory://").await?;
+//! let locks = fencelock::connect("memory://").await?.with_prefix("lock:");
 //! // Waits for the lock. The closure is cancelled if the lock is lost.
 //! locks.run("invoice:7", async |_guard| println!("charging the card")).await?;
 //! locks.shutdown().await; // releases every lock that is still held

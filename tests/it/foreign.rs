@@ -21,6 +21,23 @@ async fn an_entry_without_an_expiry_is_busy_until_it_is_deleted() {
     }
 }
 
+#[tokio::test]
+async fn data_that_a_body_writes_to_the_key_of_its_lock_is_named_with_the_cure() {
+    let server = RedisServer::start();
+    for locks in of_both_clients(&server).await {
+        let pay = async |locks: &fencelock::Locks| {
+            let pay = async |_: &_| drop(server.cli(&["SET", "invoice:7", "paid"]));
+            locks.try_run("invoice:7", pay).await
+        };
+        assert!(pay(&locks).await.unwrap_err().is_lost());
+        let text = pay(&locks).await.unwrap_err().to_string();
+        assert!(text.contains("a value without an expiry"), "{text}");
+        assert!(text.contains("prefix"), "{text}");
+        pay(&locks.with_prefix("lock:")).await.unwrap();
+        server.cli(&["DEL", "invoice:7"]);
+    }
+}
+
 /// Redisson's locks are hashes: an error on both sides.
 #[tokio::test]
 async fn redisson_and_fencelock_report_each_others_locks_as_errors() {

@@ -178,6 +178,11 @@ impl fmt::Display for HeldBy<'_> {
             (None, false) if **holder == Holder::new() => {
                 f.write_str("held or awaited by an unknown caller")?;
             }
+            // Each entry of this library expires.
+            (None, false) if holder.id.is_some() && holder.remaining.is_none() => f.write_str(
+                "held by a value without an expiry, which is no lock of this library; if it is \
+                 your own data, give the locks a prefix",
+            )?,
             (None, false) => f.write_str("held by somebody without a label")?,
             (Some(label), true) => write!(f, "held by this process as {label}")?,
             (None, true) => f.write_str("held by this process")?,
@@ -213,6 +218,7 @@ mod tests {
             .with_remaining(Some(Duration::from_millis(1500)));
         let printed = [
             unknown.to_string(),
+            holder.clone().with_label(None).to_string(),
             Holder::new().with_id(NonZeroU32::new(1)).to_string(),
             holder.to_string(),
             HeldBy(&unknown, true).to_string(),
@@ -222,7 +228,9 @@ mod tests {
             printed,
             [
                 "held or awaited by an unknown caller",
-                "held by somebody without a label",
+                "held by somebody without a label, for 1.5s unless renewed",
+                "held by a value without an expiry, which is no lock of this library; if it is \
+                 your own data, give the locks a prefix",
                 "held by \"web-1\", for 1.5s unless renewed",
                 "held by this process",
                 "held by this process as \"web-1\", for 1.5s unless renewed",
