@@ -26,7 +26,9 @@ pub(crate) fn find_boot() -> Result<(), BackendError> {
         Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => None,
         Err(error) => {
             let message = format!("cannot read the system's boot ID: {error}");
-            return Err(BackendError::transient(message).with_source(error));
+            return Err(BackendError::transient(message)
+                .with_source(error)
+                .with_source_in_message());
         }
     };
     if boot.is_none() && cfg!(unix) {

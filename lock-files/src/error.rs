@@ -27,7 +27,9 @@ pub(crate) fn of_kind(
     error: io::Error,
 ) -> BackendError {
     let message = format!("cannot {action} {}: {error}", path.display());
-    BackendError::new(kind, message).with_source(error)
+    BackendError::new(kind, message)
+        .with_source(error)
+        .with_source_in_message()
 }
 
 /// The error for something at `path` that is not a lock file.

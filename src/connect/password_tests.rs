@@ -89,7 +89,7 @@ fn shown(url: &str) -> String {
         }
         Err(error) => {
             let chain = std::iter::successors(Some(&error as &dyn Error), |it| (*it).source());
-            texts.extend(chain.map(|error| format!("{error} {error:?}")));
+            texts.extend(chain.map(|error| format!("{error} {error:?} {error:#?}")));
         }
     }
     texts.join(" ")

@@ -18,7 +18,9 @@ fn refusal(connector: Connector) -> String {
 
 fn all_of(error: &BackendError) -> String {
     let chain = std::iter::successors(Some(error as &dyn Error), |error| (*error).source());
-    let texts: Vec<_> = chain.map(|error| format!("{error} {error:?}")).collect();
+    let texts: Vec<_> = chain
+        .map(|error| format!("{error} {error:?} {error:#?}"))
+        .collect();
     texts.join(" ")
 }
 

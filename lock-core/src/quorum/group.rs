@@ -124,7 +124,8 @@ pub(super) fn with_causes(
     match failures.clone().next() {
         Some(first) => error
             .with_cause(failures.find_map(BackendError::known_cause))
-            .with_source(first.clone()),
+            .with_source(first.clone())
+            .with_source_in_message(),
         None => error,
     }
 }

@@ -63,7 +63,7 @@ impl Quorum {
                     }
                     let notes = DisputedNotes(named(&inspections).map(|it| it.1.clone()).collect());
                     let error = with_causes(kind, notes.to_string(), &inspections.errors());
-                    return Err(error.with_source(notes));
+                    return Err(error.with_source(notes).with_source_in_message());
                 }
                 let message =
                     "the lock may be held: the result depends on stores that have not responded";

@@ -420,7 +420,9 @@ impl Member {
                 Ok(role) => self.independence.record(self.health.name(), role),
                 // The caller's request was not sent, so its outcome is known.
                 Err(error) if error.may_have_been_applied() => {
-                    return Err(BackendError::transient(error.to_string()).with_source(error));
+                    return Err(BackendError::transient(error.to_string())
+                        .with_source(error)
+                        .with_source_in_message());
                 }
                 Err(error) => return Err(error),
             },

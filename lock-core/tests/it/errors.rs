@@ -98,7 +98,7 @@ async fn every_kind_of_failure_has_its_own_variant() {
         assert!(error.to_string().contains("\"k\""), "{error}");
         if has_source {
             assert!(error.to_string().contains("store's words"), "{error}");
-            let own = error.source().and_then(Error::source).unwrap();
+            let own = error.source().unwrap();
             assert_eq!(own.to_string(), "the client's own words");
         }
     }
@@ -332,7 +332,7 @@ fn an_error_without_a_lock_keeps_its_text_kind_and_source() {
         assert!(matches!(&error, LockError::Store { source, .. } if source.kind() == kind));
         assert_eq!(error.to_string(), "cannot connect");
         assert_eq!((error.is_retryable(), error.key()), (is_retryable, None));
-        let client = error.source().and_then(Error::source).unwrap();
+        let client = error.source().unwrap();
         assert!(client.is::<ClientError>());
     }
 }

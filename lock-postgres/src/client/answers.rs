@@ -58,7 +58,15 @@ pub(crate) fn failure(error: Error) -> Failure {
         None if error.is_closed() => Failure::Other,
         None => Failure::OutOfStep,
     };
-    kind(BackendError::unknown(error.to_string()).with_source(error))
+    let message = match error.source() {
+        Some(cause) => format!("{error}: {cause}"),
+        None => error.to_string(),
+    };
+    kind(
+        BackendError::unknown(message)
+            .with_source(error)
+            .with_source_in_message(),
+    )
 }
 
 /// A human-readable reason why a connection could not be opened.
@@ -104,6 +112,7 @@ pub(super) fn connect_failed(
     BackendError::new(kind, format!("cannot connect to {servers}: {cause}"))
         .with_cause(known_cause)
         .with_source(error)
+        .with_source_in_message()
 }
 
 /// tokio-postgres exposes the kind of its error only as a fixed text.

@@ -1,7 +1,6 @@
 //! Where the database is, and how to connect to it.
 
 use std::any::TypeId;
-use std::error::Error as _;
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -374,7 +373,7 @@ impl fmt::Display for Connector {
 /// The server's error quotes the name of a user that it rejects. With an encoded colon, as in
 /// `user%3Apassword@host`, that name contains the password.
 fn without_misplaced_password(error: BackendError, user: Option<&str>) -> BackendError {
-    let is_from_server = error.source().is_some_and(|source| {
+    let is_from_server = error.client_error().is_some_and(|source| {
         let source = source.downcast_ref::<tokio_postgres::Error>();
         source.is_some_and(|it| it.as_db_error().is_some())
     });
@@ -431,10 +430,12 @@ fn password_in(file: &PasswordFile, host: &Config) -> Option<Vec<u8>> {
 /// any other host.
 fn is_wrong_password(error: &BackendError) -> bool {
     // `without_misplaced_password` has removed the source.
-    if error.source().is_none() {
+    if error.client_error().is_none() {
         return error.known_cause() == Some(BackendErrorCause::Credentials);
     }
-    let cause = error.source().and_then(|it| it.downcast_ref::<Error>());
+    let cause = error
+        .client_error()
+        .and_then(|it| it.downcast_ref::<Error>());
     cause
         .and_then(Error::code)
         .is_some_and(|it| it.code() == code::INVALID_PASSWORD)

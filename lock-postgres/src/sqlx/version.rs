@@ -245,6 +245,7 @@ fn failure(error: Error) -> Failure {
         Some(server_error) => Failure::Refused(server_error),
         None => BackendError::unknown(error.to_string())
             .with_source(error)
+            .with_source_in_message()
             .into(),
     }
 }

@@ -66,7 +66,9 @@ impl<S: RecordStore> RecordBackend<S> {
             if refused.writes.is_empty() || error.kind() == BackendErrorKind::Conflict {
                 return error;
             }
-            BackendError::unknown(error.to_string()).with_source(error)
+            BackendError::unknown(error.to_string())
+                .with_source(error)
+                .with_source_in_message()
         })
     }
 

@@ -156,7 +156,9 @@ pub(crate) fn after_unsettled_attempt(error: BackendError) -> BackendError {
         return error;
     }
     let text = format!("{error} (an earlier attempt may have acquired the lock)");
-    BackendError::unknown(text).with_source(error)
+    BackendError::unknown(text)
+        .with_source(error)
+        .with_source_in_message()
 }
 
 /// The error if the server rejected `command` inside a script that changed nothing.
@@ -232,7 +234,9 @@ fn with_details(error: BackendError, failure: &Failure) -> BackendError {
         .with_cause(failure.cause())
         .with_advice(failure.advice());
     match failure.source() {
-        Some(source) => error.with_shared_source(Arc::clone(source)),
+        Some(source) => error
+            .with_shared_source(Arc::clone(source))
+            .with_source_in_message(),
         None => error,
     }
 }

@@ -1,35 +1,31 @@
 //! Errors as reports print them: the whole chain of sources.
 
-use std::error::Error;
-
+use anyhow::anyhow;
 use fencelock::redis::RedisError;
-use fencelock::{BackendError, BackendErrorKind};
+use fencelock::{BackendError, BackendErrorKind, LockError};
 
 use super::{STORES, Servers, Store};
 
 #[tokio::test]
-async fn a_report_has_the_cause_at_most_twice_and_the_error_of_the_client() {
+async fn a_report_has_the_cause_once_and_the_error_of_the_client_is_available() {
     let mut servers = Servers::start();
     servers.redis.iter_mut().for_each(|server| server.stop());
     servers.postgres.stop();
     for store in STORES {
         let error = servers.locks(store).lock("k").status().await.unwrap_err();
-        let chain = std::iter::successors(Some(&error as &dyn Error), |it| (*it).source());
-        let causes = |error: &dyn Error| error.to_string().to_lowercase().contains("refused");
-        let links: Vec<_> = chain.collect();
-        assert!(causes(&error), "{error}");
+        let LockError::Backend { source, .. } = &error else {
+            panic!("{error}")
+        };
+        assert_eq!(source.kind(), BackendErrorKind::Transient);
         assert!(
-            links.iter().filter(|it| causes(**it)).count() <= 2,
-            "{links:#?}"
+            error.to_string().to_lowercase().contains("refused"),
+            "{error}"
         );
+        for report in [anyhow!(error.clone()), anyhow!(source.clone())] {
+            assert_eq!(format!("{report:#}"), report.to_string());
+        }
 
-        let backend = error
-            .source()
-            .unwrap()
-            .downcast_ref::<BackendError>()
-            .unwrap();
-        assert_eq!(backend.kind(), BackendErrorKind::Transient);
-        let client = backend.source().unwrap();
+        let client = source.client_error().unwrap();
         assert!(
             match store {
                 Store::Redis => client

@@ -7,7 +7,6 @@
 pub(super) mod starts;
 pub(super) mod writer;
 
-use std::error::Error as _;
 use std::fmt;
 use std::time::Duration;
 
@@ -327,7 +326,7 @@ fn shown_by(answer: &Answer) -> &[Holder] {
     match answer {
         Ok(note) => note.as_slice(),
         Err(LockError::Backend { source, .. } | LockError::Unknown { source, .. }) => {
-            let disputed = source.source().and_then(|it| it.downcast_ref());
+            let disputed = source.client_error().and_then(|error| error.downcast_ref());
             disputed.map_or(&[], |DisputedNotes(notes)| notes)
         }
         Err(_) => &[],

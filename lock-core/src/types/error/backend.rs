@@ -9,8 +9,9 @@ use crate::runtime::clock::{Deadline, Moment};
 
 /// The error of a [`LockBackend`](crate::LockBackend).
 ///
-/// The kind decides how lock-core reacts. The [`source`](Error::source) is the error of the client
-/// library. Neither may contain a secret.
+/// The kind decides how lock-core reacts. [`client_error`](Self::client_error) returns the error of
+/// the client library. That error is also the [`source`](Error::source), unless the message already
+/// has its text. Neither may contain a secret.
 ///
 /// ```
 /// # extern crate lock_core as fencelock;
@@ -28,15 +29,8 @@ pub struct BackendError {
     message: String,
     /// The length of the advice at the end of `message`, or 0.
     advice_len: u32,
-    source: Option<Source>,
-}
-
-/// How a [`BackendError`] leads to the error of the client library.
-#[derive(Debug, Clone)]
-enum Source {
-    Direct(Arc<dyn Error + Send + Sync>),
-    /// Through the result of [`BackendError::as_cause`].
-    Through(Arc<BackendError>),
+    source: Option<Arc<dyn Error + Send + Sync>>,
+    is_source_in_message: bool,
 }
 
 /// What a backend knows about a request that failed, and what lock-core does about it.
@@ -129,6 +123,7 @@ impl BackendError {
         Self::transient(message)
             .with_cause(BackendErrorCause::RecoveryPause)
             .with_source(PauseEnd(end))
+            .with_source_in_message()
     }
 
     /// The error of a request that got no response within `timeout`.
@@ -149,6 +144,7 @@ impl BackendError {
             message: message.into(),
             advice_len: 0,
             source: None,
+            is_source_in_message: false,
         }
     }
 
@@ -156,9 +152,6 @@ impl BackendError {
     #[must_use]
     pub fn with_kind(mut self, kind: BackendErrorKind) -> Self {
         self.kind = kind;
-        if let Some(Source::Through(inner)) = &mut self.source {
-            Arc::make_mut(inner).kind = kind;
-        }
         self
     }
 
@@ -166,9 +159,6 @@ impl BackendError {
     #[must_use]
     pub fn with_cause(mut self, cause: impl Into<Option<BackendErrorCause>>) -> Self {
         self.cause = cause.into();
-        if let Some(Source::Through(inner)) = &mut self.source {
-            Arc::make_mut(inner).cause = self.cause;
-        }
         self
     }
 
@@ -200,32 +190,38 @@ impl BackendError {
     /// Adds an error that is shared already, such as the cause of several failed requests.
     #[must_use]
     pub fn with_shared_source(mut self, source: Arc<dyn Error + Send + Sync>) -> Self {
-        // Skip a wrapping `BackendError`, because its message repeats that of the client's error.
-        let source = match source.downcast_ref().and_then(Self::client_error) {
-            Some(inner) => Arc::clone(inner),
-            None => source,
-        };
-        self.source = Some(Source::Through(Arc::new(Self {
-            source: Some(Source::Direct(source)),
-            cause: self.cause,
-            ..Self::new(self.kind, "the store's client failed")
-        })));
+        self.source = Some(source);
+        self.is_source_in_message = false;
         self
     }
 
-    /// Returns the error to use as the source of an outer error whose text already includes this
-    /// message. It has the same kind and source, but avoids printing the cause a third time.
-    pub(super) fn as_cause(&self) -> &Self {
-        match &self.source {
-            Some(Source::Through(cause)) => cause,
-            _ => self,
-        }
+    /// Says that the message already has the text of the error from
+    /// [`with_source`](Self::with_source). [`Error::source`] then omits that error, so that a report
+    /// of the whole chain does not print it twice.
+    #[must_use]
+    pub fn with_source_in_message(mut self) -> Self {
+        self.is_source_in_message = true;
+        self
     }
 
-    fn client_error(&self) -> Option<&Arc<dyn Error + Send + Sync>> {
-        match self.source.as_ref()? {
-            Source::Direct(error) => Some(error),
-            Source::Through(cause) => cause.client_error(),
+    /// The error of the client library, which you can downcast to its type.
+    ///
+    /// ```
+    /// # extern crate lock_core as fencelock;
+    /// use std::{error::Error, io};
+    ///
+    /// let refused = io::Error::from(io::ErrorKind::ConnectionRefused);
+    /// let error = fencelock::BackendError::transient(format!("cannot connect: {refused}"));
+    /// let error = error.with_source(refused).with_source_in_message();
+    /// assert!(error.source().is_none());
+    /// assert!(error.client_error().is_some_and(|client| client.is::<io::Error>()));
+    /// ```
+    #[must_use]
+    pub fn client_error(&self) -> Option<&(dyn Error + Send + Sync + 'static)> {
+        let source = self.source.as_deref()?;
+        match source.downcast_ref::<Self>() {
+            Some(wrapped) => wrapped.client_error(),
+            None => Some(source),
         }
     }
 
@@ -295,7 +291,7 @@ impl fmt::Debug for BackendError {
             .field("kind", &self.kind)
             .field("cause", &self.cause)
             .field("message", &self.message)
-            .field("source", &self.source())
+            .field("source", &self.source)
             .finish()
     }
 }
@@ -308,6 +304,11 @@ impl fmt::Display for BackendError {
 
 impl Error for BackendError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&**self.client_error()?)
+        let source = self.source.as_deref()?;
+        if self.is_source_in_message {
+            // The message of a wrapped error may lack the text of its own source.
+            return source.downcast_ref::<Self>()?.source();
+        }
+        Some(source)
     }
 }

@@ -1,5 +1,4 @@
-//! Errors, sorted by what the caller can do about them. The error of the client library is the
-//! `source`.
+//! Errors, sorted by what the caller can do about them.
 
 mod backend;
 mod io;
@@ -18,7 +17,8 @@ use crate::types::key::LockKey;
 /// lock protects.
 ///
 /// No variant contains an owner, a password or a URL. The text includes the cause, and
-/// [`source`](Error::source) leads through a [`BackendError`] to the error of the client library.
+/// [`Error::source`] does not repeat it. To inspect the cause, match the field `source`:
+/// [`BackendError::client_error`] is the error of the client library.
 ///
 /// Tests of your own error handling can build errors:
 ///

@@ -76,13 +76,13 @@ impl fmt::Display for LockError {
     }
 }
 
+/// The text has the message of the store's error, so the chain continues behind that error.
 impl Error for LockError {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         match self {
             Self::Backend { source, .. }
             | Self::Unknown { source, .. }
-            | Self::Store { source } => Some(source.as_cause()),
-            Self::Entropy { source } => Some(source),
+            | Self::Store { source } => source.source(),
             _ => None,
         }
     }

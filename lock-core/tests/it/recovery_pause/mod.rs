@@ -45,6 +45,14 @@ async fn a_single_attempt_follows_a_brief_wait_with_a_new_owner_and_a_full_ttl()
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_text_of_a_pause_is_its_whole_report() {
+    let lock = Pausing::until([LONG]).locks().lock("k");
+    let error = lock.try_acquire().await.unwrap_err();
+    assert!(error.pause_left().is_some());
+    assert!(std::error::Error::source(&error).is_none(), "{error:#?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_brief_wait_is_no_error_with_any_policy() {
     for retry in [
         RetryPolicy::never(),

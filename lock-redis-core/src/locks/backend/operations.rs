@@ -229,7 +229,8 @@ impl<C: Client> Backend<C> {
             Ok(_) if error.kind() == BackendErrorKind::Unknown => Err(BackendError::transient(
                 format!("{error}; the lock was released again"),
             )
-            .with_source(error)),
+            .with_source(error)
+            .with_source_in_message()),
             Ok(_) => Err(error),
             Err(_) => Err(BackendError::unknown(format!(
                 "{error}; undoing the grant failed too, so the lock may still be held"

@@ -170,7 +170,9 @@ impl Resolver {
                     Err(BackendError::transient("the host has no address"))
                 }
                 Ok(addresses) => Ok(addresses),
-                Err(error) => Err(BackendError::transient(error.to_string()).with_source(error)),
+                Err(error) => Err(BackendError::transient(error.to_string())
+                    .with_source(error)
+                    .with_source_in_message()),
             };
             sender.send_replace(Some((found, Moment::now())));
         });
