@@ -75,8 +75,8 @@ impl DistributedLock {
     /// Fails if keeping this lock would not keep its work from running again.
     pub(crate) fn check_keepable(&self) -> Result<(), LockError> {
         if self.at_most == UNLIMITED {
-            let advice = "a kept reader does not keep other readers out; remove shared, or use \
-                          permits";
+            let advice = "a kept lock without a limit of holders does not keep its other callers \
+                          out; use an exclusive lock, or fewer than u32::MAX permits";
             return Err(LockError::invalid("keep_for", advice));
         }
         self.store().check_any_ttl(&self.key, "keep_for")

@@ -127,3 +127,15 @@ async fn a_lock_that_cannot_be_kept_fails_before_any_request() {
         assert!(backend.calls().is_empty());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_advice_for_unlimited_permits_can_be_followed() {
+    let locks = Locks::new(Scripted::honest());
+    let call = async |permits| {
+        let lock = locks.lock("k").permits(permits).keep_for(HOUR);
+        lock.try_run(async |_| ()).await
+    };
+    let error = call(u32::MAX).await.unwrap_err().to_string();
+    assert!(error.ends_with("fewer than u32::MAX permits"), "{error}");
+    call(u32::MAX - 1).await.unwrap();
+}
