@@ -197,6 +197,9 @@ pub use lock_postgres::{LockCheck, PostgresBackend, PostgresBackendBuilder, Tran
 #[doc(inline)]
 pub use lock_postgres::SqlxPool;
 
+#[cfg(all(feature = "redis", any(feature = "redis-tls", feature = "tls")))]
+#[doc(inline)]
+pub use lock_redis::{ClientTlsConfig, TlsCertificates};
 #[cfg(feature = "redis")]
 #[doc(inline)]
 pub use lock_redis::{RedisBackend, RedisBackendBuilder};

@@ -33,9 +33,9 @@ pub(crate) enum RedisRs {}
 #[derive(Clone, Default)]
 pub(crate) struct Settings {
     #[cfg(feature = "tls")]
-    pub(crate) certificates: Option<redis::TlsCertificates>,
+    pub(crate) certificates: Option<crate::TlsCertificates>,
     /// The settings of the application's client.
-    template: Option<Box<ConnectionInfo>>,
+    pub(crate) template: Option<Box<ConnectionInfo>>,
 }
 
 impl Client for RedisRs {
@@ -71,8 +71,7 @@ impl Client for RedisRs {
                 Ok(())
             });
         }
-        let opened = connect(server, !sends_password, config, alive).await;
-        let (connection, _io) = opened.map_err(|error| failure(&error))?;
+        let (connection, _io) = connect(server, !sends_password, config, alive).await?;
         let connection = Multiplexed {
             connection,
             end: (_io.is_some() || server.protocol == Protocol::Resp3).then_some(end),
@@ -154,23 +153,22 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
 }
 
 /// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket
-/// ourselves. To do that we need all settings, which redis-rs hides for its own TLS and for the
-/// application's clients.
+/// ourselves. To do that we need all settings, which redis-rs hides for the application's clients.
 async fn connect(
     server: &Endpoint<Settings>,
     with_credentials: bool,
     config: AsyncConnectionConfig,
     alive: watch::Sender<()>,
-) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
-    let client = open(server, with_credentials)?;
+) -> Result<(MultiplexedConnection, Option<RunningIo>), Failure> {
+    let client = open(server, with_credentials).map_err(|error| failure(&error))?;
     let info = client.get_connection_info();
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::with_url_files(server).await? {
+    if let Some(stream) = crate::tls::connect(server).await? {
         return multiplex(info, stream, config, alive).await;
     }
     let (ConnectionAddr::Tcp(host, port), None) = (info.addr(), &server.library.template) else {
         let connection = client.get_multiplexed_async_connection_with_config(&config);
-        return Ok((connection.await?, None));
+        return Ok((connection.await.map_err(|error| failure(&error))?, None));
     };
     multiplex(info, socket(host, *port).await?, config, alive).await
 }
@@ -179,31 +177,37 @@ async fn connect(
 pub(crate) async fn connect_for_pushes(
     server: &Endpoint<Settings>,
     config: AsyncConnectionConfig,
-) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
-    let client = open(server, true)?;
+) -> Result<(MultiplexedConnection, Option<RunningIo>), Failure> {
+    let client = open(server, true).map_err(|error| failure(&error))?;
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::with_url_files(server).await? {
+    if let Some(stream) = crate::tls::connect(server).await? {
         return multiplex(client.get_connection_info(), stream, config, ()).await;
     }
     let connection = client.get_multiplexed_async_connection_with_config(&config);
-    Ok((connection.await?, None))
+    Ok((connection.await.map_err(|error| failure(&error))?, None))
 }
 
 /// Opens a connection for subscriptions over RESP2.
-pub(crate) async fn connect_for_pubsub(server: &Endpoint<Settings>) -> RedisResult<PubSub> {
-    let client = open(server, true)?;
+pub(crate) async fn connect_for_pubsub(server: &Endpoint<Settings>) -> Result<PubSub, Failure> {
+    let client = open(server, true).map_err(|error| failure(&error))?;
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::for_pubsub(server).await? {
-        return PubSub::new(client.get_connection_info().redis_settings(), stream).await;
+    if let Some(stream) = crate::tls::connect(server).await? {
+        let connection = PubSub::new(client.get_connection_info().redis_settings(), stream);
+        return connection.await.map_err(|error| failure(&error));
     }
-    client.get_async_pubsub().await
+    let connection = client.get_async_pubsub();
+    connection.await.map_err(|error| failure(&error))
 }
 
-pub(crate) async fn socket(host: &str, port: u16) -> std::io::Result<TcpStream> {
-    let socket = TcpStream::connect((host, port)).await?;
-    socket.set_nodelay(true)?;
-    SockRef::from(&socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(TCP_KEEPALIVE))?;
-    Ok(socket)
+pub(crate) async fn socket(host: &str, port: u16) -> Result<TcpStream, Failure> {
+    let opening = async {
+        let socket = TcpStream::connect((host, port)).await?;
+        socket.set_nodelay(true)?;
+        let keepalive = TcpKeepalive::new().with_time(TCP_KEEPALIVE);
+        SockRef::from(&socket).set_tcp_keepalive(&keepalive)?;
+        Ok(socket)
+    };
+    opening.await.map_err(|error| failure(&error))
 }
 
 /// Logs in over `stream`. `alive` is dropped when the connection ends.
@@ -212,9 +216,9 @@ async fn multiplex(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
     config: AsyncConnectionConfig,
     alive: impl Send + 'static,
-) -> RedisResult<(MultiplexedConnection, Option<RunningIo>)> {
-    let (connection, io) =
-        MultiplexedConnection::new_with_config(info.redis_settings(), stream, config).await?;
+) -> Result<(MultiplexedConnection, Option<RunningIo>), Failure> {
+    let login = MultiplexedConnection::new_with_config(info.redis_settings(), stream, config);
+    let (connection, io) = login.await.map_err(|error| failure(&error))?;
     let io = async move {
         io.await;
         drop(alive);
@@ -224,10 +228,6 @@ async fn multiplex(
 
 /// The redis-rs client of a server. It does not connect yet.
 fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redis::Client> {
-    #[cfg(feature = "tls")]
-    if server.tls {
-        crate::tls::ensure_provider()?;
-    }
     // Send no extra commands that an ACL would have to allow.
     let mut settings = RedisConnectionInfo::default()
         .set_skip_set_lib_name()
@@ -254,12 +254,7 @@ fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redi
         Some(_) => tcp,
         None => tcp.set_keepalive(TcpKeepalive::new().with_time(TCP_KEEPALIVE)),
     };
-    let info = info.set_redis_settings(settings).set_tcp_settings(tcp);
-    #[cfg(feature = "tls")]
-    if let (true, Some(certificates)) = (server.tls, &server.library.certificates) {
-        return redis::Client::build_with_tls(info, certificates.clone());
-    }
-    redis::Client::open(info)
+    redis::Client::open(info.set_redis_settings(settings).set_tcp_settings(tcp))
 }
 
 fn config(server: &Endpoint<Settings>) -> AsyncConnectionConfig {
@@ -292,12 +287,6 @@ impl AsyncDNSResolver for Resolved {
 fn address(server: &Endpoint<Settings>) -> ConnectionAddr {
     match &server.address {
         Address::Unix(path) => ConnectionAddr::Unix(path.clone()),
-        Address::Tcp(host, port) if server.tls => ConnectionAddr::TcpTls {
-            host: server.host_name.clone().unwrap_or_else(|| host.clone()),
-            port: *port,
-            insecure: false,
-            tls_params: None,
-        },
         Address::Tcp(host, port) => ConnectionAddr::Tcp(host.clone(), *port),
     }
 }

@@ -19,9 +19,9 @@
 //! - or the program depends on `rustls` 0.23 with the feature `ring` or `aws_lc_rs`,
 //! - or it installs a provider before it connects.
 //!
-//! If the program has installed none, the first TLS connection installs aws-lc-rs as the default of
-//! rustls, or ring if no crate enables aws-lc-rs. Without a provider, connecting to a `rediss://`
-//! URL is an error.
+//! If the program has installed none, connections use aws-lc-rs, or ring if no crate enables
+//! aws-lc-rs. Without a provider, connecting to a `rediss://` URL is an error. These features
+//! enable no TLS in redis-rs, so they do not affect the program's own Redis clients.
 
 mod client;
 mod connection;
@@ -40,13 +40,15 @@ pub use lock_redis_core::{
     DEFAULT_CONNECT_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, guide, prefix,
 };
 pub use redis;
+#[cfg(feature = "tls")]
+pub use tls::{ClientTlsConfig, TlsCertificates};
 
 lock_redis_core::public_types! {
     client: RedisRs,
     crate_name: "lock_redis",
     backend: RedisBackend,
     builder: RedisBackendBuilder,
-    certificates: redis::TlsCertificates,
+    certificates: TlsCertificates,
 }
 
 #[cfg(all(test, unix))]
@@ -56,6 +58,9 @@ impl RedisBackend {
     /// Creates a backend that opens its own connections with the settings of `client`, such as TLS
     /// certificates. It connects on first use. If your application has a `ConnectionManager`, pass
     /// the client from which you made it. The connections use RESP3 if the server supports it.
+    ///
+    /// A `rediss://` client connects with the TLS feature that your application enables in
+    /// redis-rs, such as `tokio-rustls-comp` or `tokio-native-tls-comp`.
     ///
     /// **Warning:** A client has the address of one server. If you got it from a sentinel, the
     /// backend stays with that server after a failover, and grants locks there while it accepts

@@ -9,7 +9,7 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use lock_core::backend::kit::boxed;
 use lock_redis_core::{ChannelKind, Endpoint, Event, Failure, FailureKind, Subscriber};
 use redis::aio::{MultiplexedConnection, PubSubSink};
-use redis::{AsyncConnectionConfig, ErrorKind, PushInfo, PushKind, RedisResult, Value};
+use redis::{AsyncConnectionConfig, PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::{broadcast, watch};
 
 use crate::client::{Settings, connect_for_pubsub, connect_for_pushes};
@@ -41,13 +41,13 @@ impl RedisSubscriber {
     pub(crate) async fn over_resp2(
         server: &Endpoint<Settings>,
     ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
-        let connection = connect_for_pubsub(server).await.map_err(|error| {
+        let connection = connect_for_pubsub(server).await.map_err(|failure| {
             // redis-rs also returns this error if the server is full. The password is known to be
             // correct.
-            if error.kind() == ErrorKind::AuthenticationFailed {
+            if failure.kind() == FailureKind::Auth {
                 Failure::new(FailureKind::NotSent, "the server rejected the connection")
             } else {
-                failure(&error)
+                failure
             }
         });
         let (sink, messages) = connection?.split();
@@ -98,8 +98,7 @@ impl RedisSubscriber {
             };
             sender.send(event).map(drop)
         });
-        let connection = connect_for_pushes(server, config);
-        let (connection, _io) = connection.await.map_err(|error| failure(&error))?;
+        let (connection, _io) = connect_for_pushes(server, config).await?;
         let subscriber = Self {
             connection: Pushing::Multiplexed(connection, channels, unsubscribing),
             response_timeout: server.response_timeout,

@@ -1,47 +1,62 @@
-//! TLS with redis-rs. It reads the CAs of the system itself, and lets rustls choose the crypto
-//! provider. Where its settings are not enough, we perform the handshake.
+//! TLS for the connections of redis-rs.
+//!
+//! This crate performs the handshake, and passes the stream to redis-rs. It enables no TLS feature
+//! of redis-rs, because Cargo would apply that feature to the application's own clients too.
 
-use lock_redis_core::{Address, Endpoint};
-use lock_tls::{Advice, Connector, UrlFiles};
-use redis::{ErrorKind, RedisError, RedisResult};
+use std::fmt;
+
+use lock_redis_core::{Address, Endpoint, Failure, FailureKind};
+use lock_tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::client::{Settings, socket};
+use crate::connection::failure;
 
-/// A connection after its handshake.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
-
-/// Prevents rustls from panicking because it has no default provider.
-pub(crate) fn ensure_provider() -> RedisResult<()> {
-    lock_tls::ensure_default_provider().map_err(invalid)
+/// The certificates for [`with_certificates`](crate::RedisBackendBuilder::with_certificates).
+#[derive(Debug, Clone)]
+pub struct TlsCertificates {
+    /// The client certificate, if the server requires one.
+    pub client_tls: Option<ClientTlsConfig>,
+    /// The CA certificates as PEM, which replace the system's CAs.
+    pub root_cert: Option<Vec<u8>>,
 }
 
-/// Connects with the certificate files in the URL, because redis-rs can neither pin a certificate
-/// nor add a CA to those of the system. Returns `None` if no file applies.
-pub(crate) async fn with_url_files(
-    server: &Endpoint<Settings>,
-) -> RedisResult<Option<Box<dyn Stream>>> {
-    if server.library.certificates.is_some() {
-        return Ok(None);
-    }
-    let files = read_files(server)?;
-    if files.is_empty() {
-        return Ok(None);
-    }
-    handshake(server, files.client_config().map_err(invalid)?.into()).await
+/// The client certificate in [`TlsCertificates`]. `Debug` omits its contents.
+#[derive(Clone)]
+pub struct ClientTlsConfig {
+    /// The certificate chain as PEM.
+    pub client_cert: Vec<u8>,
+    /// The private key as PEM or DER.
+    pub client_key: Vec<u8>,
 }
 
-/// Like [`with_url_files`], but also connects if the certificate has the name of another host, such
-/// as a sentinel. The pub/sub connection of redis-rs would connect to that host.
-pub(crate) async fn for_pubsub(
-    server: &Endpoint<Settings>,
-) -> RedisResult<Option<Box<dyn Stream>>> {
-    let name = server.host_name.as_ref();
-    if !name.is_some_and(|name| server.certificate_names.contains(name)) {
-        return with_url_files(server).await;
+impl fmt::Debug for ClientTlsConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ClientTlsConfig").finish_non_exhaustive()
     }
+}
+
+/// Opens an encrypted connection. Returns `None` without TLS, and for the application's client,
+/// whose TLS settings only redis-rs can read.
+pub(crate) async fn connect(
+    server: &Endpoint<Settings>,
+) -> Result<Option<impl AsyncRead + AsyncWrite + Unpin + Send + use<>>, Failure> {
+    let (true, Address::Tcp(host, port), None) =
+        (server.tls, &server.address, &server.library.template)
+    else {
+        return Ok(None);
+    };
+    let connector = connector(server)?;
+    let name = server.host_name.as_ref().unwrap_or(host);
+    let socket = socket(host, *port).await?;
+    let stream = connector.wrap(name, socket).await;
+    let stream = stream.map_err(|error| failure(&error.into()))?;
+    // The buffers of rustls would make each future that holds the stream large.
+    Ok(Some(Box::new(stream)))
+}
+
+/// Uses the builder's certificates, or else those of the URL or the system.
+fn connector(server: &Endpoint<Settings>) -> Result<Connector, Failure> {
     let config = match server.library.certificates.clone() {
         Some(certificates) => lock_tls::Settings {
             authorities: certificates.root_cert,
@@ -51,29 +66,8 @@ pub(crate) async fn for_pubsub(
             ..lock_tls::Settings::default()
         }
         .client_config(),
-        None => read_files(server)?.client_config(),
+        None => server.read_tls_files()?.client_config(),
     };
-    handshake(server, config.map_err(invalid)?.into()).await
-}
-
-/// lock-redis-core has just checked the files, and reports the details if one is unusable.
-fn read_files(server: &Endpoint<Settings>) -> RedisResult<UrlFiles> {
-    let files = server.read_tls_files();
-    files.map_err(|_| invalid("a certificate file of the URL has become unusable"))
-}
-
-async fn handshake(
-    server: &Endpoint<Settings>,
-    connector: Connector,
-) -> RedisResult<Option<Box<dyn Stream>>> {
-    let Address::Tcp(host, port) = &server.address else {
-        return Ok(None);
-    };
-    let name = server.host_name.as_ref().unwrap_or(host);
-    let stream = connector.wrap(name, socket(host, *port).await?).await?;
-    Ok(Some(Box::new(stream)))
-}
-
-fn invalid(advice: Advice) -> RedisError {
-    (ErrorKind::InvalidClientConfig, advice).into()
+    let config = config.map_err(|advice| Failure::new(FailureKind::Config, advice))?;
+    Ok(config.into())
 }

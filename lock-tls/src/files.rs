@@ -27,12 +27,6 @@ impl UrlFiles {
         })
     }
 
-    /// Whether the URL names no file.
-    #[must_use]
-    pub const fn is_empty(&self) -> bool {
-        self.settings.authorities.is_none() && self.settings.identity.is_none()
-    }
-
     /// Builds a rustls configuration.
     ///
     /// If the server's own certificate is in the CA file, its host name is not checked. Many Redis

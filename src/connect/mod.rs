@@ -94,9 +94,9 @@ pub async fn connect(url: impl AsRef<str>) -> Result<Locks, BackendError> {
 /// crypto provider that your program has installed in rustls. Without one, they use aws-lc-rs if
 /// any crate enables it, and otherwise ring, which has no post-quantum key exchange.
 ///
-/// The Redis and Kubernetes clients can only use the installed provider. If there is none, their
-/// first connection installs one by the same rule. To choose yourself, call `install_default()` on
-/// a rustls provider before you connect.
+/// The Kubernetes client can only use the installed provider. If there is none, its first
+/// connection installs one by the same rule. To choose yourself, call `install_default()` on a
+/// rustls provider before you connect.
 ///
 /// On PostgreSQL, MySQL and etcd, key and certificate files are read again for each connection, so
 /// you can rotate them. Each such file in a URL, a password file and a Kubernetes token file may be

@@ -1,4 +1,4 @@
-//! The programs of the manual as it prints them.
+//! The programs of the manual as it prints them, and applications with clients of their own.
 #![cfg(all(
     feature = "fred",
     feature = "postgres",
@@ -16,5 +16,7 @@
 mod manual;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod output;
+mod own_clients;
+mod project;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod runs;

@@ -1,12 +1,11 @@
 //! The programs of the README, the guide and CONTRIBUTING.md work as printed.
 
 use std::fs;
-use std::path::{Path, PathBuf};
-use std::process::Command;
 
-use lock_testkit::server::{Authority, Directory, EtcdServer, RedisOptions, RedisServer};
+use lock_testkit::server::{Authority, EtcdServer, RedisOptions, RedisServer};
 
 use crate::output::{Output, command};
+use crate::project::{Project, block, printed};
 
 #[test]
 fn four_processes_count_right_only_with_the_lock() {
@@ -22,65 +21,6 @@ fn four_processes_count_right_only_with_the_lock() {
     unlocked.arg("--without-lock").env("LOCK_URL", server.url());
     Output::of(unlocked).assert(1, " of 2000: wrong");
     assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
-}
-
-/// The first block of this language in the README's section with the first program.
-fn printed(language: &str) -> String {
-    block("README.md", "## The first program", language)
-}
-
-/// The first block of this language after `heading`.
-fn block(page: &str, heading: &str, language: &str) -> String {
-    let page = fs::read_to_string(checkout().join(page)).unwrap();
-    let (_, section) = page.split_once(heading).unwrap();
-    let fence = format!("```{language}");
-    let lines = section.lines().skip_while(|it| !it.starts_with(&fence));
-    let lines: Vec<_> = lines.skip(1).take_while(|it| *it != "```").collect();
-    lines.join("\n")
-}
-
-fn checkout() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
-}
-
-/// A new project, which does not get our `Cargo.lock`.
-struct Project {
-    path: PathBuf,
-    _directory: Directory,
-}
-
-impl Project {
-    /// Runs the README's first commands in a copy of the checkout, with these features.
-    fn with_features(features: &str) -> Self {
-        const COPY: &str =
-            r#"mkdir clone; tar -c --exclude=.git --exclude=target -C "$1" . | tar -x -C clone"#;
-        let directory = Directory::new();
-        let commands = printed("sh").replace("--features redis", &format!("--features {features}"));
-        let mut shell = Command::new("sh");
-        shell
-            .args(["-ec", &format!("{COPY}; cd clone\n{commands}"), "sh"])
-            .arg(checkout())
-            .current_dir(directory.path());
-        Output::of(shell).assert(0, "Adding tokio");
-        Self {
-            path: directory.path().join("first"),
-            _directory: directory,
-        }
-    }
-
-    fn cargo(&self, arguments: &str) -> Command {
-        let mut cargo = command(env!("CARGO"), arguments, &[]);
-        let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/first");
-        cargo
-            .current_dir(&self.path)
-            .env("CARGO_TARGET_DIR", target);
-        cargo
-    }
-
-    fn run(&self, program: &str) -> Command {
-        fs::write(self.path.join("src/main.rs"), program).unwrap();
-        self.cargo("run")
-    }
 }
 
 #[test]
@@ -131,11 +71,6 @@ fn an_application_keeps_its_own_rustls_and_exports_our_metrics() {
     fs::write(project.path.join("certificate"), identity.certificate()).unwrap();
     fs::write(project.path.join("key"), identity.key()).unwrap();
     let redis = RedisOptions::new().with_tls(identity).start();
-    let add = |arguments| {
-        Output::of(project.cargo(&format!("add {arguments}"))).assert(0, "Adding");
-        // Now, because Cargo would trust no other CA than that of the test either.
-        assert!(project.cargo("fetch").status().unwrap().success());
-    };
     let run = |steps: &[&str]| {
         let mut run = project.run(PROGRAM);
         run.args(["--offline", "--"]).args(steps);
@@ -147,15 +82,15 @@ fn an_application_keeps_its_own_rustls_and_exports_our_metrics() {
         output.assert(0, "fencelock_acquisitions_total{outcome=\"acquired\"} 1\n");
         assert!(output.after("key exchange: ").contains("MLKEM"), "{output}");
     };
-    add("rustls metrics-exporter-prometheus");
+    project.add("rustls metrics-exporter-prometheus");
     assert_works(&["serve", &redis.url()]);
 
-    // With ring as a second provider: the panic of Troubleshooting, its cure, and our own choice.
-    add("fencelock --path ../clone --features tls");
+    // With ring as a second provider: the panic of Troubleshooting, and its cure. We need none.
+    project.add("fencelock --path ../clone --features tls");
     let panic = "Could not automatically determine the process-level CryptoProvider";
     run(&["serve"]).assert(101, panic);
     assert_works(&["install", "serve", &redis.url()]);
-    assert_works(&[&redis.url(), "serve"]);
+    run(&[&redis.url()]).assert(0, "outcome=\"acquired\"} 1\n");
 }
 
 /// The doctest of this example has only a stub of etcd-client, which needs `protoc` to build.

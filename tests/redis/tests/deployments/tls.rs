@@ -7,7 +7,6 @@ use crate::support::*;
 
 #[tokio::test]
 async fn a_server_without_a_valid_certificate_is_refused() {
-    choose_provider();
     let stranger = Authority::new();
     for (identity, authority, reason) in [
         (AUTHORITY.elsewhere(), &*AUTHORITY, "not valid for name"),
@@ -28,7 +27,6 @@ async fn a_server_without_a_valid_certificate_is_refused() {
 /// The clients connect to an address that was looked up before. Some servers have no TLS 1.3.
 #[tokio::test]
 async fn a_certificate_needs_the_name_in_the_url_and_no_address() {
-    choose_provider();
     for (protocol, tls) in [("resp2", "TLSv1.2"), ("resp3", "TLSv1.3")] {
         let server = options(AUTHORITY.named("localhost")).with_args(["--tls-protocols", tls]);
         let server = server.start();
@@ -43,7 +41,6 @@ async fn a_certificate_needs_the_name_in_the_url_and_no_address() {
 
 #[tokio::test]
 async fn plain_text_to_a_tls_port_and_tls_to_a_plain_port_are_refused() {
-    choose_provider();
     let server = options(AUTHORITY.localhost()).start();
     let plain = format!("redis://127.0.0.1:{}", server.port());
     let connecting = soon("a refusal", Backend::connect(plain));
@@ -60,7 +57,6 @@ async fn plain_text_to_a_tls_port_and_tls_to_a_plain_port_are_refused() {
 /// Redis responds only if the random bytes of the handshake contain a line end.
 #[tokio::test]
 async fn a_port_that_ignores_the_handshake_gets_advice_about_tls() {
-    choose_provider();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("rediss://{}", silent.local_addr().unwrap());
     let builder = Backend::builder(url).with_certificates(trusting(&AUTHORITY.certificate()));
@@ -78,7 +74,6 @@ async fn certificates_for_a_plain_url_are_invalid() {
 
 #[tokio::test]
 async fn a_server_may_require_a_client_certificate() {
-    choose_provider();
     let server = options(AUTHORITY.localhost()).with_args(["--tls-auth-clients", "yes"]);
     let server = server.start();
     let builder = Backend::builder(server.url());

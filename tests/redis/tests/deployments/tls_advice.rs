@@ -15,7 +15,6 @@ const WRITE_REDISS: &str = "write rediss:// instead of redis://";
 
 /// Checks the errors of connecting and of an attempt, and the finding of `fencelock check`.
 async fn assert_advises(url: &str, kind: BackendErrorKind, advice: &str) {
-    choose_provider();
     let builder = || patient(Backend::builder(url));
     let error = builder().connect().await.unwrap_err();
     assert_error(&error, kind, advice);
@@ -83,7 +82,6 @@ async fn a_certificate_for_another_name_must_itself_be_in_cacert() {
 
 #[tokio::test]
 async fn the_advice_says_that_the_certificates_of_the_builder_override_cacert() {
-    choose_provider();
     let server = options(AUTHORITY.localhost()).start();
     let stranger = trusting(&Authority::new().certificate());
     let builder = patient(Backend::builder(server.url())).with_certificates(stranger);
@@ -142,7 +140,6 @@ async fn a_closed_port_gets_no_advice_about_tls() {
 
 #[tokio::test]
 async fn clusters_and_sentinels_give_the_same_advice() {
-    choose_provider();
     let options = RedisOptions::new().with_tls(AUTHORITY.localhost());
     let cluster = RedisCluster::with(&options, 1, 0);
     let node = format!("cluster://localhost:{}", cluster.nodes[0].port());

@@ -19,7 +19,6 @@ fn pair(directory: &Directory, identity: &Identity) -> String {
 
 /// A server that requires a client certificate, and its URL with `cacert`.
 fn strict_server(directory: &Directory, tls: &str) -> (RedisServer, String) {
-    choose_provider();
     let args = ["--tls-auth-clients", "yes", "--tls-protocols", tls];
     let server = options(AUTHORITY.localhost()).with_args(args).start();
     let cacert = parameter(directory, "cacert", &AUTHORITY.certificate());
@@ -103,7 +102,6 @@ async fn a_missing_or_rejected_client_certificate_is_permanent_and_named() {
 
 #[tokio::test]
 async fn a_rejected_client_certificate_is_an_error_even_if_the_server_requires_none() {
-    choose_provider();
     let directory = Directory::new();
     let cacert = parameter(&directory, "cacert", &AUTHORITY.certificate());
     let stranger = pair(&directory, &Authority::new().localhost());
@@ -117,7 +115,6 @@ async fn a_rejected_client_certificate_is_an_error_even_if_the_server_requires_n
 
 #[tokio::test]
 async fn an_unusable_file_is_an_error_that_names_its_parameter() {
-    choose_provider();
     let directory = Directory::new();
     let server = options(AUTHORITY.localhost()).start();
     let cacert = parameter(&directory, "cacert", &AUTHORITY.certificate());
@@ -147,7 +144,6 @@ async fn an_unusable_file_is_an_error_that_names_its_parameter() {
 /// A file can be missing for a moment while it is replaced.
 #[tokio::test]
 async fn a_missing_file_is_permanent_only_before_the_first_login() {
-    choose_provider();
     let options = RedisOptions::new().with_tls(AUTHORITY.localhost());
     let server = options.clone().start();
     let cluster = RedisCluster::with(&options, 1, 0);
@@ -193,7 +189,6 @@ async fn cacert_replaces_the_cas_of_the_system_and_ssl_ca_certs_adds_to_them() {
     const URL: &str = "FENCELOCK_TEST_URL";
     let directory = Directory::new();
     if let Ok(url) = std::env::var(URL) {
-        choose_provider();
         let other_ca = Authority::new().certificate();
         let added = parameter(&directory, "ssl_ca_certs", &other_ca);
         let replacing = parameter(&directory, "cacert", &other_ca);

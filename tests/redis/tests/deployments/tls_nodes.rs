@@ -9,7 +9,6 @@ use crate::support::fixture::shared;
 use crate::support::*;
 
 async fn connect(cluster: &RedisCluster) -> Backend {
-    choose_provider();
     let builder = Backend::cluster([cluster.nodes[0].url()]);
     let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
     patient(builder).connect().await.unwrap()
@@ -31,7 +30,6 @@ async fn a_killed_master_is_replaced_by_its_successor() {
 
 #[tokio::test]
 async fn a_killed_primary_behind_sentinel_is_replaced_by_its_successor() {
-    choose_provider();
     let sentinel = keep_watching(RedisSentinel::with(&options()));
     let urls = sentinel.urls();
     assert!(urls.iter().all(|url| url.starts_with("rediss://")));
@@ -43,7 +41,6 @@ async fn a_killed_primary_behind_sentinel_is_replaced_by_its_successor() {
 
 #[tokio::test]
 async fn nodes_without_a_valid_certificate_are_refused() {
-    choose_provider();
     let is_refused = async |builder: BackendBuilder, reason: &str| {
         let connecting = patient(builder).connect();
         let error = soon("a refusal", connecting).await.unwrap_err();
@@ -112,7 +109,6 @@ async fn an_announced_node_needs_a_valid_certificate_for_its_address_or_the_host
 
 /// Sentinels that announce IP addresses, while all certificates have only a host name.
 fn sentinels_that_announce_addresses() -> RedisSentinel {
-    choose_provider();
     let options = RedisOptions::new().with_tls(AUTHORITY.named("localhost"));
     keep_watching(RedisSentinel::with(&options))
 }

@@ -30,9 +30,6 @@ pub fn external(url: &str) -> Backend {
     Backend::from_config(lock_fred::fred::prelude::Config::from_url(url).unwrap())
 }
 
-/// The client brings its crypto provider.
-pub const fn choose_provider() {}
-
 /// For `with_certificates`: trusts this CA.
 pub fn trusting(authority: &str) -> lock_fred::fred::types::config::TlsConnector {
     tls_builder(authority).with_no_client_auth().into()

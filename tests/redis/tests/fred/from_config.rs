@@ -48,7 +48,6 @@ mod deployments {
     async fn the_certificates_are_used() {
         use lock_testkit::server::Authority;
 
-        choose_provider();
         let authority = Authority::new();
         let server = RedisOptions::new().with_tls(authority.localhost()).start();
         let port = server.port();
@@ -74,7 +73,6 @@ mod deployments {
             }
         }
 
-        choose_provider();
         let authority = Authority::new();
         let options = RedisOptions::new().with_tls(authority.elsewhere());
         let cluster = RedisCluster::with(&options, 3, 0);

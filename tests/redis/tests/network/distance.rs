@@ -212,7 +212,6 @@ mod tls {
 
     /// TLS 1.2 needs one round trip more than TLS 1.3.
     fn options(authority: &Authority) -> RedisOptions {
-        choose_provider();
         let options = RedisOptions::new().with_tls(authority.localhost());
         options.with_args(["--tls-protocols", "TLSv1.2"])
     }

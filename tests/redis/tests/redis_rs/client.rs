@@ -18,18 +18,9 @@ pub fn external(url: &str) -> Backend {
     Backend::from_client(lock_redis::redis::Client::open(url).unwrap())
 }
 
-/// A program that uses TLS must choose a crypto provider once.
-#[allow(deprecated, reason = "ring has no post-quantum algorithms")]
-pub fn choose_provider() {
-    static CHOSEN: std::sync::Once = std::sync::Once::new();
-    CHOSEN.call_once(|| {
-        let _ = rustls::crypto::ring::default_provider().install_default();
-    });
-}
-
 /// For `with_certificates`: trusts this CA.
-pub fn trusting(authority: &str) -> lock_redis::redis::TlsCertificates {
-    lock_redis::redis::TlsCertificates {
+pub fn trusting(authority: &str) -> lock_redis::TlsCertificates {
+    lock_redis::TlsCertificates {
         client_tls: None,
         root_cert: Some(authority.into()),
     }
@@ -39,12 +30,12 @@ pub fn trusting(authority: &str) -> lock_redis::redis::TlsCertificates {
 pub fn showing(
     identity: &lock_testkit::server::Identity,
     authority: &lock_testkit::server::Authority,
-) -> lock_redis::redis::TlsCertificates {
-    let client_tls = lock_redis::redis::ClientTlsConfig {
+) -> lock_redis::TlsCertificates {
+    let client_tls = lock_redis::ClientTlsConfig {
         client_cert: identity.certificate().as_bytes().to_vec(),
         client_key: identity.key().as_bytes().to_vec(),
     };
-    lock_redis::redis::TlsCertificates {
+    lock_redis::TlsCertificates {
         client_tls: Some(client_tls),
         ..trusting(&authority.certificate())
     }

@@ -1,17 +1,18 @@
 //! Backends from a client that the application made.
 
 use lock_redis::redis::Client;
-use lock_testkit::server::Authority;
 
 use crate::support::*;
 
-#[tokio::test]
-async fn the_certificates_are_used() {
-    choose_provider();
-    let authority = Authority::new();
-    let server = RedisOptions::new().with_tls(authority.localhost()).start();
-    let client = Client::build_with_tls(server.url(), trusting(&authority.certificate())).unwrap();
-    round_trip(&Backend::from_client(client)).await;
+/// Cargo builds redis-rs once for the whole program, and its rustls features override native-tls.
+/// `tools/tests/it/own_clients.rs` has a program whose client has TLS.
+#[test]
+fn our_tls_feature_enables_no_tls_in_redis_rs() {
+    let error = Client::open("rediss://localhost").unwrap_err();
+    assert!(
+        error.to_string().contains("feature is not enabled"),
+        "{error}"
+    );
 }
 
 /// RESP3 comes first, although the client's default is RESP2.

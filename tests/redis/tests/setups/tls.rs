@@ -29,7 +29,6 @@ impl Deployment for Tls {
     }
 
     async fn client(urls: Vec<String>) -> Backend {
-        choose_provider();
         let builder = Backend::builder(&urls[0]).with_certificates(trusting(&urls[1]));
         patient(builder).connect().await.unwrap()
     }

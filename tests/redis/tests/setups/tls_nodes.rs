@@ -27,7 +27,6 @@ impl Deployment for Cluster {
     }
 
     async fn client(urls: Vec<String>) -> Backend {
-        choose_provider();
         let builder = Backend::cluster([&urls[0]]);
         let builder = builder.with_certificates(trusting(&urls[1]));
         patient(builder).connect().await.unwrap()

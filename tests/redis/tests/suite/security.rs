@@ -144,7 +144,6 @@ async fn no_error_and_no_settings_show_a_password() {
         builders.push(Backend::sentinel([&odd], "x"));
         builders.push(Backend::cluster([&odd]));
     }
-    choose_provider();
     let attempts = builders.into_iter().map(|builder| async move {
         let builder = builder.with_connect_timeout(300 * MS);
         let builder = builder.with_response_timeout(300 * MS);

@@ -77,7 +77,6 @@ async fn an_encrypted_or_local_password_is_no_warning() {
         format!("rediss://:{SECRET}@{remote}"),
         format!("valkeys://:{SECRET}@{remote}"),
     ] {
-        choose_provider();
         assert_eq!(warnings(Backend::connect(&url)).await, "", "{url}");
         if !url.contains("unix") {
             let connecting = Backend::cluster([&url]).with_connect_timeout(SECOND);
