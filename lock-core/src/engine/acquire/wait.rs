@@ -317,7 +317,12 @@ impl<'a> RetryLoop<'a> {
             self.rejections = RejectionTimer::default();
             return Some(Duration::ZERO);
         };
-        let awaits_table = self.acquirer.options.is_candidate() && error.is_missing_table();
+        let is_candidate = self.acquirer.options.is_candidate();
+        // Unlike a rejected password, an eviction policy does not pass by itself.
+        if error.is_eviction() && !is_candidate {
+            return None;
+        }
+        let awaits_table = is_candidate && error.is_missing_table();
         self.rejections
             .pause_after(error, awaits_table || self.store().has_accepted())
     }

@@ -4,6 +4,8 @@
 //! the rotation of a password or role. Such an error must not stop an election candidate that has
 //! been waiting for months, so the caller retries. If the rejections continue, the caller gets the
 //! error, because only the application can supply a new password.
+//!
+//! An eviction policy has no such limit, because only a change on the server corrects it.
 
 use std::time::Duration;
 
@@ -40,6 +42,9 @@ impl RejectionTimer {
         }
         if error.is_retryable() {
             return Some(Duration::ZERO);
+        }
+        if error.is_eviction() {
+            return Some(self.backoff.next_pause());
         }
         self.since = Some(now);
         let may_pass = may_pass && matches!(error, LockError::Backend { .. });

@@ -236,9 +236,10 @@ impl Repeater {
     }
 
     /// Whether `error` shows that the job can never run. A job that the store has served before
-    /// keeps retrying, because nothing would restart it.
+    /// keeps retrying, because nothing would restart it. So does a job on a server that may evict
+    /// locks, because an operator can correct that while the process runs.
     fn is_fatal(&mut self, error: &LockError) -> bool {
-        let is_permanent = !error.is_retryable() && !error.is_lost();
+        let is_permanent = !error.is_retryable() && !error.is_lost() && !error.is_eviction();
         let was_served = self.was_served || self.job.lock.store().has_accepted();
         let pause = self.progress.first_pause();
         is_permanent && !was_served && !self.early_read.tolerates(error, pause)

@@ -75,6 +75,10 @@ pub enum BackendErrorCause {
     /// The user lacks a permission, or the server has dropped the user.
     Permission,
     /// The server reports that it may delete held locks when its memory is full.
+    ///
+    /// If the error is [`Permanent`](BackendErrorKind::Permanent), `acquire` returns it
+    /// immediately, even if locks have worked before. Candidates, watches of an election and
+    /// repeated jobs log it, and retry until the server's policy is corrected.
     Eviction,
     /// The server may have lost locks in a restart or a failover, and grants no new one for a
     /// while. [`BackendError::pause_left`] returns how long.

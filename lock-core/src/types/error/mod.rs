@@ -322,6 +322,12 @@ impl LockError {
         matches!(self, Self::Backend { source, .. }
             if source.known_cause() == Some(BackendErrorCause::MissingTable))
     }
+
+    /// Whether the store grants no lock until an operator corrects its eviction policy.
+    pub(crate) fn is_eviction(&self) -> bool {
+        matches!(self, Self::Backend { source, transient: false, .. }
+            if source.known_cause() == Some(BackendErrorCause::Eviction))
+    }
 }
 
 /// For `?` on a call such as `connect`. For an error about one lock, use
