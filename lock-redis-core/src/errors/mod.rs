@@ -10,7 +10,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use lock_core::backend::{BackendError, BackendErrorKind};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{
@@ -130,9 +130,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
         }
         FailureKind::NotSent => (Transient, format!("cannot connect: {text}")),
         FailureKind::Rejected => (Permanent, format!("cannot connect: {text}")),
-        // Transient, so that jobs and candidates continue once the policy is corrected.
         FailureKind::Evicts => (
-            Transient,
+            Permanent,
             format!("{text}, so it may evict a held lock, and grant it to a second holder"),
         ),
         FailureKind::Timeout => (Unknown, "the server did not respond in time".to_owned()),
@@ -140,7 +139,9 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     };
     // A server may have accepted an earlier copy of the request. A missing permission or a wrong
     // key type would have stopped every copy.
-    let error = if failure.may_be_resent() && (kind == Transient || about_credentials) {
+    let may_differ =
+        kind == Transient || about_credentials || failure.kind() == FailureKind::Evicts;
+    let error = if failure.may_be_resent() && may_differ {
         BackendError::unknown(format!(
             "{message} (an earlier copy of the request may have reached the server)"
         ))
@@ -152,7 +153,8 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
 
 /// The error of an attempt, if an earlier one of the same owner may have been granted.
 pub(crate) fn after_unsettled_attempt(error: BackendError) -> BackendError {
-    if error.kind() != BackendErrorKind::Transient {
+    let evicts = error.known_cause() == Some(BackendErrorCause::Eviction);
+    if error.kind() != BackendErrorKind::Transient && !evicts {
         return error;
     }
     let text = format!("{error} (an earlier attempt may have acquired the lock)");

@@ -230,7 +230,7 @@ impl<C: Client> Backend<C> {
             let Ok(key) = LockKey::with_prefix(prefix, name) else {
                 continue;
             };
-            match self.inspect(&key).await {
+            match self.read_holder(&key).await {
                 Ok(Some(holder)) if holder.fencing.is_some() => return Ok(Some((key, holder))),
                 Ok(Some(holder)) => found = found.or(Some((key, holder))),
                 Ok(None) => return Ok(None),

@@ -51,9 +51,10 @@ macro_rules! public_backend {
         ///
         /// | Failure | Error kind | `acquire` |
         /// |---|---|---|
-        /// | no connection, a server that is full, may evict locks or is in its recovery pause, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
+        /// | no connection, a server that is full or is in its recovery pause, rejected credentials of `with_credentials`, `LOADING`, `BUSY`, `READONLY`, `MASTERDOWN`, `CLUSTERDOWN`, `TRYAGAIN`, `NOREPLICAS`, `OOM`, `MISCONF` | `Transient`: not applied | retries |
         /// | no reply in time, or a connection that breaks | `Unknown`: possibly applied | retries, and releases a grant that may exist |
         /// | wrong credentials in the URL, a missing permission (`NOPERM`), a command that the server does not have, a key on another node of a cluster, `redis-cluster://` for a server that is not a cluster | `Permanent`: not applied | returns the error; retries for up to two minutes if locks have worked before |
+        /// | a server that [may evict](Self::allow_eviction) locks | `Permanent`: not applied | returns the error |
         /// | a value at the key that is not a lock | `Conflict`: not applied | returns the error |
         ///
         /// A failed renewal is retried until the lock's deadline, except after a `Conflict`. An
@@ -301,9 +302,10 @@ macro_rules! public_backend {
             /// a job that is done can run again.
             ///
             /// Without this option, `connect` fails if the server reports a `maxmemory` and a
-            /// policy other than `noeviction`. Attempts fail with a transient error until the
-            /// policy is corrected. Held locks can still be renewed, handed over and released, and
-            /// a running job can record its success. Other jobs and candidates wait.
+            /// policy other than `noeviction`. Calls that need a new lock fail immediately, and so
+            /// does `status` until this backend's first grant. Candidates and repeated jobs log the
+            /// error, and retry until the policy is corrected. Held locks can still be renewed,
+            /// handed over and released, and a running job can record its success.
             ///
             /// This method is for a backend that connects on first use. Otherwise, call
             #[doc = concat!("[`", stringify!($Builder), "::allow_eviction`] before you connect.")]

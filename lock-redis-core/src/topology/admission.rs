@@ -3,7 +3,7 @@
 //! The invariant: **an attempt is sent only if the server has reported on the same connection, less
 //! than a minute ago, nothing that forbids it.** A fact that the server hides forbids nothing.
 //!
-//! Only attempts are subject to this decision, so held locks can always be renewed and released.
+//! Renewals and releases are not subject to this decision, so it never costs a held lock.
 
 use std::collections::HashMap;
 use std::time::Duration;

@@ -352,6 +352,12 @@ impl<C: Client> Cluster<C> {
         nodes.map(|node| Arc::clone(&node.connection)).collect()
     }
 
+    /// The connection to the node that has `slot`, according to the slot map.
+    pub(super) fn primary_of(&self, slot: u16) -> Option<Arc<ManagedConnection<C>>> {
+        let owner = self.slots().owner(slot)?.clone();
+        Some(Arc::clone(&self.node(&owner).connection))
+    }
+
     pub(super) fn slots(&self) -> MutexGuard<'_, SlotMap> {
         lock(&self.info.slots)
     }

@@ -20,10 +20,10 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use lock_core::backend::BackendError;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{PerRuntime, boxed};
 use lock_core::backend::plaintext_password;
-use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connect::dial::Subscription;
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
@@ -290,13 +290,31 @@ impl<C: Client> Deployment<C> {
                 if let Err(failure) = admitted
                     && failure.kind() == FailureKind::Evicts
                 {
-                    return Err(request_failed(&failure).with_kind(BackendErrorKind::Permanent));
+                    return Err(request_failed(&failure));
                 }
             }
             Ok(())
         };
         let all = tokio::time::timeout(self.connect_timeout, all);
         all.await.unwrap_or(Ok(()))
+    }
+
+    /// Fails if the connected server of `key` may evict locks. It asks no other node of a cluster,
+    /// so that an unresponsive node delays only its own keys.
+    pub(crate) async fn refuse_eviction(
+        &self,
+        key: &str,
+        attempting: Attempting<'_>,
+    ) -> Result<(), BackendError> {
+        let server = match &*self.link()? {
+            Link::Server(server) => Some(Arc::clone(server)),
+            Link::Cluster(cluster) => cluster.primary_of(slot(key)),
+        };
+        let Some(server) = server else {
+            return Ok(());
+        };
+        let checked = server.refuse_eviction(attempting).await;
+        checked.map_err(|failure| request_failed(&failure))
     }
 
     /// Sends one of our scripts for `key`. An outer error means that nothing was sent.

@@ -21,7 +21,7 @@ impl<C: Client> Backend<C> {
     /// See [`ForceRelease::details`](lock_core::ForceRelease::details).
     pub async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         if self.is_native() {
-            return Ok(LockDetails::from_holder(self.inspect(key).await?));
+            return Ok(LockDetails::from_holder(self.read_holder(key).await?));
         }
         let (fence, queue) = (self.fence(key)?, self.queue(key)?);
         let mut keys = vec![key.as_str(), &fence];

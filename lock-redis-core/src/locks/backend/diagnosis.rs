@@ -39,6 +39,7 @@ impl<C: Client> Backend<C> {
         // Only the first attempt of a backend checks the permissions.
         let unchecked = Self {
             acl_checked: Arc::default(),
+            has_granted: Arc::default(),
             is_unordered: Arc::default(),
             ..self.clone()
         };

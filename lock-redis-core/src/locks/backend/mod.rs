@@ -49,6 +49,8 @@ pub struct Backend<C: Client> {
     survives_restart: bool,
     /// Whether a server that may evict locks gets attempts.
     allows_eviction: bool,
+    /// Whether a lock was granted. Helper keys do not count, because any server grants them.
+    has_granted: Arc<AtomicBool>,
     recovery: Recovery,
     reporters: Arc<PerRuntime<Reporters>>,
     /// Set if native commands are used instead of scripts.
@@ -75,6 +77,7 @@ impl<C: Client> Clone for Backend<C> {
         Self {
             deployment: Arc::clone(&self.deployment),
             wakeups: self.wakeups.clone(),
+            has_granted: Arc::clone(&self.has_granted),
             recovery: self.recovery.clone(),
             reporters: Arc::clone(&self.reporters),
             native: self.native.clone(),
@@ -120,6 +123,7 @@ impl<C: Client> Backend<C> {
     fn new(deployment: Arc<Deployment<C>>) -> Self {
         Self {
             allows_eviction: deployment.settings().allow_eviction,
+            has_granted: Arc::default(),
             recovery: Recovery::new(deployment.settings().recovery_pause.unwrap_or_default()),
             reporters: Arc::default(),
             deployment,

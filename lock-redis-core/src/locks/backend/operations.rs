@@ -30,6 +30,19 @@ use crate::wakeups::Parking;
 impl<C: Client> Backend<C> {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
     pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+        let attempt = self.attempt(request).await?;
+        // All threads read the flag, so write it only once.
+        if !self.has_granted.load(Ordering::Relaxed)
+            && matches!(attempt, Attempt::Granted(_))
+            && !request.key.__is_helper()
+        {
+            self.has_granted.store(true, Ordering::Relaxed);
+        }
+        Ok(attempt)
+    }
+
+    /// Sends an attempt by the cheapest way: as a plain `SET`, in a batch, or alone.
+    async fn attempt(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
         if self.can_use_set_nx(&request) && boxed(self.try_set_nx(&request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }
@@ -163,7 +176,22 @@ impl<C: Client> Backend<C> {
     }
 
     /// See [`LockBackend::inspect`](lock_core::LockBackend::inspect).
+    ///
+    /// Applications use this read as a health check, so it fails on a server that may evict locks.
+    /// That ends with the first grant: a process that may hold locks must keep running. Helper keys
+    /// can always be read, because they contain the records of jobs.
     pub async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        let holder = self.read_holder(key).await?;
+        if !self.allows_eviction && !self.has_granted.load(Ordering::Relaxed) && !key.__is_helper()
+        {
+            let attempting = self.attempting_at(key, false);
+            boxed(self.deployment.refuse_eviction(key.as_str(), attempting)).await?;
+        }
+        Ok(holder)
+    }
+
+    /// Reads the holder of `key`, whatever the server's eviction policy is.
+    pub(crate) async fn read_holder(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         let fence = self.fence(key)?;
         if let Some(native) = &self.native {
             return boxed(native.inspect(key.as_str())).await;

@@ -69,13 +69,7 @@ impl<C: Client> ManagedConnection<C> {
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<(), Failure> {
-        let known = lock(&open.inspection.admission).decide(attempting, &Moment::now());
-        let decision = match known {
-            Some(decision) => decision,
-            // Boxed, because it is rare.
-            None => boxed(self.decide_anew(open, attempting, is_asking)).await?,
-        };
-        match decision {
+        match self.decide(open, attempting, is_asking).await? {
             Decision::Serve => Ok(()),
             Decision::Pause(pause) => Err(Failure::paused(pause.error(self.server()))),
             Decision::RefuseReplica => {
@@ -84,10 +78,41 @@ impl<C: Client> ManagedConnection<C> {
                 let text = "READONLY the server is a replica";
                 Err(Failure::new(FailureKind::ServerError, text))
             }
-            Decision::RefuseEviction(policy) => {
-                let text = format!("{} has maxmemory-policy {policy}", self.server());
-                Err(Failure::new(FailureKind::Evicts, text).with_advice(EVICTION_ADVICE))
-            }
+            Decision::RefuseEviction(policy) => Err(self.eviction_failure(&policy)),
+        }
+    }
+
+    /// Fails if the server behind the open connection reports that it may evict locks. Unlike
+    /// [`admit`](Self::admit), it accepts a replica, and a server whose inspection fails.
+    pub(in crate::topology) async fn refuse_eviction(
+        &self,
+        attempting: Attempting<'_>,
+    ) -> Result<(), Failure> {
+        let Some(open) = self.current() else {
+            return Ok(());
+        };
+        match self.decide(&open, attempting, false).await {
+            Ok(Decision::RefuseEviction(policy)) => Err(self.eviction_failure(&policy)),
+            _ => Ok(()),
+        }
+    }
+
+    fn eviction_failure(&self, policy: &str) -> Failure {
+        let text = format!("{} has maxmemory-policy {policy}", self.server());
+        Failure::new(FailureKind::Evicts, text).with_advice(EVICTION_ADVICE)
+    }
+
+    async fn decide(
+        &self,
+        open: &Arc<OpenConnection<C>>,
+        attempting: Attempting<'_>,
+        is_asking: bool,
+    ) -> Result<Decision, Failure> {
+        let known = lock(&open.inspection.admission).decide(attempting, &Moment::now());
+        match known {
+            Some(decision) => Ok(decision),
+            // Boxed, because it is rare.
+            None => boxed(self.decide_anew(open, attempting, is_asking)).await,
         }
     }
 

@@ -7,14 +7,16 @@ use lock_testkit::server::Program;
 
 use crate::support::*;
 
-/// Connecting fails, and a lazy backend gets no lock called `name`.
+/// Connecting fails, and a lazy backend gets neither the status nor the lock of `name`.
 async fn assert_is_refused(builder: BackendBuilder, name: &str) -> Backend {
     let builder = patient(builder);
     let error = builder.clone().connect().await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
     let backend = builder.connect_lazy().unwrap();
+    let error = backend.inspect(&key(name)).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
     let error = attempt(&backend, &key(name), &owner()).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
     backend
 }
 
@@ -57,7 +59,7 @@ async fn an_evicting_node_of_a_cluster_is_refused_also_after_a_redirection() {
     let request = AcquireRequest::new(&moving, &mine, TTL);
     for request in [request, request.without_tokens()] {
         let error = backend.try_acquire(request).await.unwrap_err();
-        assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+        assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
     }
 }
 
@@ -73,13 +75,16 @@ async fn an_evicting_member_of_a_quorum_grants_nothing() {
         locks.with_options(lasting()).lock("k")
     };
     set_eviction(&servers[0], "100mb", "volatile-lru");
+    lock().status().await.unwrap();
     let guard = lock().acquire().await.unwrap();
     assert!(!exists(&servers[0], "k"));
     guard.release().await.unwrap();
     set_eviction(&servers[1], "100mb", "volatile-lru");
-    let error = lock().try_acquire().await.unwrap_err();
-    assert!(error.is_retryable(), "{error}");
-    assert!(printed(&error).contains("volatile-lru"), "{error}");
+    let refused = soon("an error", lock().acquire()).await.unwrap_err();
+    for error in [refused, lock().status().await.unwrap_err()] {
+        assert!(!error.is_retryable(), "{error}");
+        assert!(printed(&error).contains("volatile-lru"), "{error}");
+    }
 }
 
 #[tokio::test]

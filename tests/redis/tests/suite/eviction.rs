@@ -2,8 +2,11 @@
 
 use futures_util::future::join_all;
 use lock_core::ForceRelease as _;
+use lock_core::Per;
 use lock_core::backend::force::Verdict;
+use tracing::Level;
 
+use crate::support::log::Log;
 use crate::support::*;
 
 fn lazy(url: impl AsRef<str>) -> Backend {
@@ -51,16 +54,133 @@ async fn no_kind_of_attempt_is_granted_until_the_policy_is_corrected() {
         for answer in join_all([request; 3].map(|request| backend.try_acquire(request))).await {
             assert_error(
                 &answer.unwrap_err(),
-                BackendErrorKind::Transient,
+                BackendErrorKind::Permanent,
                 "volatile-lru",
             );
         }
     }
     assert!(!exists(&server, "k"));
-    let waiting = start_waiter(Locks::new(backend).with_options(lasting()).lock("k"));
-    sleep(50 * MS).await;
     set_eviction(&server, "100mb", "noeviction");
-    is_served(waiting).await;
+    jump_ahead(2 * SECOND).await;
+    round_trip(&backend).await;
+}
+
+#[track_caller]
+fn assert_names_policy(error: &LockError) {
+    assert!(!error.is_retryable(), "{error}");
+    for part in ["volatile-lru", "noeviction"] {
+        assert!(printed(error).contains(part), "{error}");
+    }
+}
+
+/// These calls would wait for longer than the test does.
+#[tokio::test]
+async fn waiting_calls_fail_immediately_even_if_locks_have_worked() {
+    let server = RedisServer::start();
+    let [new, used] = [(); 2].map(|()| Locks::new(lazy(server.url())).with_options(lasting()));
+    works(&used.lock("k")).await;
+    set_eviction(&server, "100mb", "volatile-lru");
+    jump_ahead(61 * SECOND).await;
+    for locks in [new, used] {
+        let lock = locks.lock("k");
+        for result in soon("the errors", join_all([(); 3].map(|()| lock.acquire()))).await {
+            assert_names_policy(&result.unwrap_err());
+        }
+        let all = soon("an error", locks.all(["a", "b"]).acquire()).await;
+        assert_names_policy(&all.unwrap_err());
+        let any = soon("an error", locks.any(["a", "b"]).acquire()).await;
+        assert_names_policy(&any.unwrap_err());
+        let job = soon("an error", lock.once_per(Per::Day).acquire()).await;
+        assert_names_policy(&job.unwrap_err());
+    }
+}
+
+#[tokio::test]
+async fn candidates_watches_and_repeated_jobs_log_the_policy_and_retry_without_a_limit() {
+    let server = evicting_server();
+    let (log, _listening) = Log::start(Level::WARN);
+    let [for_election, for_watch, for_job] =
+        [(); 3].map(|()| Locks::new(lazy(server.url())).with_options(lasting()));
+    let mut candidate = for_election.election("leader").spawn();
+    let mut watch = for_watch.election("other").watch();
+    let watching = tokio::runtime::Handle::current().spawn(async move { watch.changed().await });
+    let job = for_job.lock("job").once_per(Per::Day);
+    let (ran, mut runs) = tokio::sync::mpsc::unbounded_channel();
+    let job = job.spawn(async move |_| ran.send(()));
+    eventually("each has logged the policy", async || {
+        log.text().matches("volatile-lru").count() >= 3
+    })
+    .await;
+    // Other permanent errors end a candidate after two minutes.
+    for _ in 0..4 {
+        let before = server.cli(&["INFO", "commandstats"]).text();
+        let inspections = |stats: &str| {
+            let line = stats.lines().find(|line| line.starts_with("cmdstat_eval:"));
+            let calls = line.unwrap().split(['=', ',']).nth(1).unwrap();
+            calls.parse::<u32>().unwrap()
+        };
+        jump_ahead(61 * SECOND).await;
+        eventually("more retries", async || {
+            let now = server.cli(&["INFO", "commandstats"]).text();
+            inspections(&now) >= inspections(&before) + 3
+        })
+        .await;
+    }
+    assert!(!candidate.has_ended() && !watching.is_finished() && !job.has_ended());
+
+    set_eviction(&server, "100mb", "noeviction");
+    jump_ahead(11 * SECOND).await;
+    soon("a term", candidate.next_term()).await.unwrap();
+    soon("the watch", watching).await.unwrap().unwrap();
+    soon("a run", runs.recv()).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_health_check_fails_until_the_policy_is_corrected_or_a_lock_was_granted() {
+    let server = evicting_server();
+    let backend = lazy(server.url());
+    let locks = Locks::new(backend.clone()).with_options(lasting());
+    let health = locks.lock("healthz");
+    assert_names_policy(&health.status().await.unwrap_err());
+    // A record is granted on any server, so it proves nothing.
+    let record = key("job").__helper("done1").unwrap();
+    take(&backend, &record, &owner()).await;
+    assert!(backend.inspect(&record).await.unwrap().is_some());
+    assert_names_policy(&health.status().await.unwrap_err());
+
+    set_eviction(&server, "100mb", "noeviction");
+    jump_ahead(2 * SECOND).await;
+    health.status().await.unwrap();
+
+    // A process that may hold locks must not be restarted for a change of the policy.
+    works(&locks.lock("k")).await;
+    set_eviction(&server, "100mb", "volatile-lru");
+    jump_ahead(61 * SECOND).await;
+    health.status().await.unwrap();
+}
+
+#[tokio::test]
+async fn operators_can_read_an_evicting_server() {
+    let server = evicting_server();
+    let allowing = lazy(server.url()).allow_eviction();
+    assert!(allowing.inspect(&key("k")).await.unwrap().is_none());
+    take(&allowing, &prefixed("k"), &owner()).await;
+    let backend = lazy(server.url());
+    backend.details(&prefixed("k")).await.unwrap();
+    assert_eq!(backend.list("lock:", 10).await.unwrap().len(), 1);
+}
+
+#[tokio::test]
+async fn health_checks_share_the_inspection_of_their_connection() {
+    let server = RedisServer::start();
+    let proxy = Proxy::start(server.port()).await;
+    let inspections = proxy.on(inspections()).count();
+    let backend = lazy(proxy.url());
+    for _ in 0..3 {
+        backend.inspect(&key("healthz")).await.unwrap();
+    }
+    round_trip(&backend).await;
+    assert_eq!(inspections.count(), 1);
 }
 
 #[tokio::test]
@@ -71,7 +191,7 @@ async fn a_new_policy_stops_only_new_locks() {
     set_eviction(&server, "100mb", "volatile-lru");
     jump_ahead(61 * SECOND).await;
     let error = attempt(&backend, &key("new"), &first).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
 
     still_held(renew(&backend, &held, &first, TTL, Renew::Exactly).await);
     let hand_over = AcquireRequest::new(&held, &second, TTL).with_from(Some(&first));
@@ -107,7 +227,7 @@ async fn each_new_connection_is_inspected_once_and_no_renewal_waits_for_it() {
     .await;
     assert_eq!(inspections.count(), 1);
     let error = attempt(&backend, &key("new"), &mine).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
 }
 
 /// The backend retries the attempt by itself, because the connection broke while it was idle.
@@ -148,7 +268,7 @@ async fn an_inspection_without_a_result_lets_no_later_attempt_pass() {
         () = held.reach(1) => gate.open(),
     }
     let error = attempt(&backend, &allowed, &mine).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
 }
 
 #[tokio::test]
@@ -185,7 +305,7 @@ async fn connecting_needs_no_answer_to_the_inspection() {
     drop(without_key.action(Action::cut_before_forwarding()));
     let backend = connected(proxy.url()).await;
     let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
-    assert_error(&error, BackendErrorKind::Transient, "volatile-lru");
+    assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
 
     proxy.clear();
     let gate = Gate::new();
