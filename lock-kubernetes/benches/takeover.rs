@@ -50,6 +50,7 @@ async fn main() {
 fn client(kubeconfig: &str) -> kube::Client {
     let mut config = kube::Config::try_from(Kubeconfig::read_from(kubeconfig).unwrap()).unwrap();
     config.proxy_url = None;
+    lock_tls::ensure_default_provider().unwrap();
     config.try_into().unwrap()
 }
 

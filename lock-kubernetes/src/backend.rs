@@ -25,8 +25,9 @@ use crate::store::Leases;
 /// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
 /// # let mut config = kube::Config::try_from(file)?;
 /// # config.proxy_url = None;
-/// # lock_tls::ensure_default_provider()?;
-/// # let client = kube::Client::try_from(config)?;
+/// // kube panics without this line if the program has two crypto providers.
+/// let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+/// let client = kube::Client::try_from(config)?;
 /// let backend = KubernetesBackend::new("shop", client, |client, request| async move {
 ///     client.send(request.map(Into::into)).await
 /// })?;
@@ -117,8 +118,9 @@ impl KubernetesBackend {
     /// # let file = kube::config::Kubeconfig::read_from("/kubeconfig")?;
     /// # let mut config = kube::Config::try_from(file)?;
     /// # config.proxy_url = None;
-    /// # lock_tls::ensure_default_provider()?;
-    /// # let client = kube::Client::try_from(config)?;
+    /// // kube panics without this line if the program has two crypto providers.
+    /// let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    /// let client = kube::Client::try_from(config)?;
     /// let leases = KubernetesBackend::new("shop", client, |client, request| async move {
     ///     client.send(request.map(Into::into)).await
     /// })?;

@@ -23,7 +23,7 @@ pub(crate) fn block(page: &str, heading: &str, language: &str) -> String {
     lines.join("\n")
 }
 
-fn checkout() -> &'static Path {
+pub(crate) fn checkout() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap()
 }
 
