@@ -154,3 +154,17 @@ async fn a_user_with_a_prefix_learns_how_to_give_it() {
     }
     works(&locks.with_prefix("myapp:").lock("k")).await;
 }
+
+/// As Predis, Symfony and django-environ write them.
+#[test]
+fn timeouts_and_pool_sizes_of_other_clients_are_accepted() {
+    for query in [
+        "read_write_timeout=0&persistent=1&tcp_nodelay=1",
+        "retry_interval=2&persistent_id=app&tcp_keepalive=60&lazy=1",
+        "pool_max_size=9&pool_min_size=1",
+        "client_class=django_redis.client.DefaultClient",
+    ] {
+        let builder = Backend::builder(format!("redis://localhost?{query}"));
+        builder.connect_lazy().expect(query);
+    }
+}
