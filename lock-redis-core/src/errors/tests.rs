@@ -106,7 +106,6 @@ fn without_a_connection_nothing_was_applied() {
     }
 }
 
-/// `redis://secret@host` has a user and no password.
 #[test]
 fn refused_credentials_lead_to_the_way_to_write_a_password() {
     let error = cannot_connect("host:1", &server("WRONGPASS"));

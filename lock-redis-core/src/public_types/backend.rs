@@ -117,11 +117,11 @@ macro_rules! public_backend {
             /// effect if that can neither move a lock nor weaken TLS: for example timeouts,
             /// retries, pool sizes and client names.
             ///
-            /// The user and password are for the servers that store the locks. A user without a
-            /// password logs in with an empty one. If the sentinels require a password, add
-            /// `&sentinelUsername=..&sentinelPassword=..`.
+            /// The user and password are for the servers that store the locks. If the sentinels
+            /// require a password, add `&sentinelUsername=..&sentinelPassword=..`.
             ///
-            /// Write a password without a user as `:password@`. In a user or a password, write
+            /// Write a password without a user as `:password@`, and a user without a password as
+            /// `user:@`. Only `with_credentials` accepts `user@`. In a user or a password, write
             /// `%2F` for `/`, `%3F` for `?`, `%23` for `#`, `%40` for `@` and `%25` for `%`.
             ///
             /// # Errors

@@ -162,6 +162,15 @@ pub(crate) fn parse<S: Clone>(
              write redis://user@host:6379",
         ));
     }
+    // redis-cli takes the word as a password, and other clients as a user. A rejected user's name
+    // appears in the server's ACL log, so a guess could expose a password.
+    if parameters.has_single_word && parameters.password.is_none() && settings.credentials.is_none()
+    {
+        return Err(invalid_url(
+            "the word before `@` could be a user or a password: write redis://:password@host, or \
+             redis://user:@host for a user without a password",
+        ));
+    }
     // Without a password, the client libraries would connect as the default user.
     let or_empty = |password: Option<String>, username: &Option<String>| {
         password.or_else(|| username.as_ref().map(|_| String::new()))
@@ -286,6 +295,8 @@ fn ends_with_a_setting(url: &Url) -> bool {
 struct Parameters {
     username: Option<String>,
     password: Option<String>,
+    /// Whether the credentials before a host have no colon, as in `redis://word@host`.
+    has_single_word: bool,
     database: Option<String>,
     protocol: Option<String>,
     allow_eviction: Option<String>,
@@ -305,6 +316,7 @@ impl Parameters {
     /// Adds the settings of one URL. `credentials` is the part before the host.
     fn add(&mut self, url: &Url, credentials: &str, kind: Kind) -> Result<(), BackendError> {
         let (username, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+        self.has_single_word |= !credentials.is_empty() && !credentials.contains(':');
         set(&mut self.username, "user", decode(username)?)?;
         set(&mut self.password, "password", decode(password)?)?;
         if kind != Kind::Unix {

@@ -41,7 +41,8 @@ fn a_url_names_server_credentials_and_protocol() {
     for (url, expected) in [
         ("redis://h", (None, None, 0)),
         ("redis://:@h", (None, None, 0)),
-        ("redis://u@h", (Some("u"), Some(""), 0)),
+        ("redis://u:@h", (Some("u"), Some(""), 0)),
+        ("redis://u@h?password=p", (Some("u"), Some("p"), 0)),
         ("rediss://:p@[::1]/", (None, Some("p"), 0)),
         ("valkeys://u:p%40%23@h:1/7", (Some("u"), Some("p@#"), 7)),
         ("redis://h?DB=3&username=u", (Some("u"), Some(""), 3)),

@@ -14,7 +14,6 @@ async fn wrong_credentials_are_permanent_and_never_printed() {
     for url in [
         format!("redis://:{SECRET}-not@{host}"),
         format!("redis://{SECRET}:{SECRET}@{host}"),
-        format!("redis://{SECRET}@{host}"),
         format!("redis://:{SECRET}-not@{host}?protocol=resp2"),
         format!("redis://:{SECRET}-not@{host}?protocol=resp3"),
         format!("redis://{host}"),
@@ -384,4 +383,24 @@ async fn resp2_is_used_if_the_server_has_no_hello() {
     let mut wakeup = subscribe(&backend, &key("k")).await;
     round_trip(&backend).await;
     soon("a wake-up", wakeup.notified()).await;
+}
+
+/// redis-cli takes such a word as a password. As a user's name, it would reach the `ACL LOG`.
+#[tokio::test]
+async fn a_single_word_before_the_host_is_not_sent() {
+    let server = RedisOptions::new().with_password(SECRET).start();
+    let rest = format!("{SECRET}@127.0.0.1:{}", server.port());
+    let url = format!("redis://{rest}");
+    for builder in [
+        Backend::builder(&url),
+        Backend::builder(format!("redis-cluster://{rest}")),
+        Backend::builder(format!("redis-sentinel://{rest}/main")),
+        Backend::cluster([&url]),
+        Backend::sentinel([&url], "main"),
+    ] {
+        let error = patient(builder).connect().await.unwrap_err();
+        assert_eq!(all_refusals(&server), [""; 0]);
+        assert_error(&error, BackendErrorKind::Invalid, "redis://:password@host");
+        assert!(!printed(&error).contains(SECRET), "{error:?}");
+    }
 }

@@ -15,7 +15,7 @@ async fn a_user_needs_no_password() {
     let server = RedisServer::start();
     let set = ["ACL", "SETUSER", "app", "on", "nopass", "~*", "&*", "+@all"];
     assert_eq!(server.cli(&set).text(), "OK");
-    let url = server.url().replace("redis://", "redis://app@");
+    let url = server.url().replace("redis://", "redis://app:@");
     for protocol in ["resp2", "resp3"] {
         let backend = connected(format!("{url}?protocol={protocol}")).await;
         take(&backend, &key(protocol), &owner()).await;
@@ -30,7 +30,7 @@ async fn a_user_needs_no_password() {
 fn nodes_of_a_cluster_with_different_settings_are_refused() {
     let first = format!("redis://u:{SECRET}@a");
     let nodes = |second: &str| Backend::cluster([first.as_str(), second]);
-    for second in ["redis://v@b", "redis://u:p@b", "redis://b/1", "rediss://b"] {
+    for second in ["redis://v:@b", "redis://u:p@b", "redis://b/1", "rediss://b"] {
         let error = nodes(second).connect_lazy().unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Invalid, "{second}: {error}");
         assert!(!printed(&error).contains(SECRET), "{error:?}");

@@ -71,7 +71,7 @@ async fn an_encrypted_or_local_password_is_no_warning() {
     let ([remote, _], local) = (remote(), closed());
     for url in [
         format!("redis://{remote}"),
-        format!("redis://user@{remote}"),
+        format!("redis://user:@{remote}"),
         format!("redis://:{SECRET}@{local}"),
         format!("redis+unix://{}?pass={SECRET}", absent_socket().display()),
         format!("rediss://:{SECRET}@{remote}"),
