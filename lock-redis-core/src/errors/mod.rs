@@ -14,8 +14,8 @@ use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{
-    is_demoted, is_from_cluster, is_no_cluster, is_refusal, kind_if_not_applied,
-    without_script_position,
+    denies_channel, is_demoted, is_from_cluster, is_missing_permission, is_no_cluster, is_refusal,
+    kind_if_not_applied, without_script_position,
 };
 use crate::reply::Reply;
 
@@ -26,6 +26,11 @@ const MAX_SERVER_TEXT: usize = 200;
 pub(crate) const EVICTION_ADVICE: &str = "set maxmemory-policy noeviction, or keep the locks on a \
     server of their own. To accept the risk, add `?allow_eviction=true` to the URL. A backend \
     from `from_client` or `from_config` needs `allow_eviction()` instead";
+
+/// The cures for a user who may not use the channel of a wake-up. The server does not say whether
+/// the command or the channel is denied.
+const CHANNEL_ADVICE: &str = "allow this command and the channels, with `&*` or the pattern of the \
+    prefix, such as `&lock:*`. Or use `without_wakeups` or `--without-wakeups`";
 
 /// What to do about a server that the recovery pause does not cover.
 pub(crate) const NOT_COVERED_ADVICE: &str = "protect a leader with `with_takeover_delay` or \
@@ -120,7 +125,10 @@ pub(crate) fn request_failed(failure: &Failure) -> BackendError {
             } else {
                 Unknown
             };
-            let cure = if text.contains("to access") {
+            let cure = if denies_channel(&text) {
+                " (allow the channels with `&*` or the pattern of the prefix, such as `&lock:*`, \
+                 and pass that prefix to `with_prefix` or `--prefix`)"
+            } else if text.contains("to access") {
                 " (if the user may only access keys with a certain prefix, set that prefix with \
                  `with_prefix` or `--prefix`)"
             } else {
@@ -167,13 +175,12 @@ pub(crate) fn after_unsettled_attempt(error: BackendError) -> BackendError {
 pub(crate) fn refused_in_script(command: &str, text: &str) -> BackendError {
     let text = without_script_position(text);
     let kind = kind_if_not_applied(text);
+    let uses_channel = command.ends_with("PUBLISH") || command.ends_with("SUBSCRIBE");
     let advice = match command {
         _ if kind != BackendErrorKind::Permanent => "",
         "TIME" => "allow this command, or use `without_server_clock` or `--without-server-clock`",
-        _ if ["PING", "PUBLISH", "SUBSCRIBE"]
-            .iter()
-            .any(|name| command.ends_with(*name)) =>
-        {
+        _ if uses_channel && is_missing_permission(text) => CHANNEL_ADVICE,
+        _ if uses_channel || command == "PING" => {
             "allow this command, or use `without_wakeups` or `--without-wakeups`"
         }
         _ => "",

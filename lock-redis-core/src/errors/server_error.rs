@@ -82,6 +82,13 @@ pub(crate) fn is_missing_permission(text: &str) -> bool {
         || text.contains("ACL failure in script")
 }
 
+/// Whether the user may not access a channel. The quoted names after the server's text are ignored.
+pub(crate) fn denies_channel(text: &str) -> bool {
+    let reason = text.split('"').next().unwrap_or_default();
+    let object = reason.split_once("to access");
+    object.is_some_and(|(_, object)| object.contains("channel"))
+}
+
 /// Whether the server does not have the command. Covers the messages of Redis, Valkey, Envoy and
 /// Upstash.
 pub(crate) fn is_unknown_command(text: &str) -> bool {

@@ -139,6 +139,19 @@ fn keys_are_shown_only_if_the_user_may_not_access_them() {
     }
 }
 
+/// Native commands get these errors, because they check the permissions without a script.
+#[test]
+fn only_a_denied_channel_leads_to_the_pattern_for_channels() {
+    for (text, is_channel) in [
+        ("NOPERM No permissions to access a channel", true),
+        ("NOPERM no permissions to access one of the channels", true),
+        ("NOPERM No permissions to access a key", false),
+    ] {
+        let said = request_failed(&server(text).about(&["channel"])).to_string();
+        assert_eq!(said.contains("`&*`"), is_channel, "{said}");
+    }
+}
+
 #[test]
 fn a_missing_tls_feature_is_named_as_applications_enable_it() {
     for client in ["redis", "fred"] {

@@ -168,3 +168,19 @@ fn timeouts_and_pool_sizes_of_other_clients_are_accepted() {
         builder.connect_lazy().expect(query);
     }
 }
+
+/// Since Redis 7, a new user has no channels.
+#[tokio::test]
+async fn a_user_without_channels_learns_which_to_allow() {
+    let server = RedisServer::start();
+    for (user, pattern) in [("all", "&*"), ("some", "&lock:*")] {
+        server.add_user(user, "pw", "resetchannels ~* +@all");
+        let backend = connected(server.url_for(user, "pw")).await;
+        let error = attempt(&backend, &prefixed("k"), &owner())
+            .await
+            .unwrap_err();
+        assert_error(&error, BackendErrorKind::Permanent, &format!("`{pattern}`"));
+        server.cli(&["ACL", "SETUSER", user, pattern]);
+        take(&backend, &prefixed(user), &owner()).await;
+    }
+}
