@@ -63,6 +63,11 @@ impl<C: Client> Probe<C> {
                 Err(failure) if failure.is_redirection() || failure.is_split() => {
                     Some(Coverage::Moving)
                 }
+                // A sentinel, for example, runs no scripts. The attempt would fail in the same way,
+                // so there is no lock to warn about.
+                Err(failure) if failure.is_unknown_command() && failure.mentions(&["eval"]) => {
+                    return Err(failure);
+                }
                 Err(failure) if failure.is_missing_command() || failure.is_unknown_error() => {
                     Some(Coverage::DENIED)
                 }

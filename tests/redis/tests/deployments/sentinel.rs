@@ -127,6 +127,16 @@ async fn a_user_and_a_database_of_the_primary_are_used() {
     assert!(!shown.contains("pw"), "{shown}");
 }
 
+#[tokio::test]
+async fn a_sentinel_as_the_server_is_an_error_without_a_warning() {
+    let sentinel = RedisSentinel::start();
+    let backend = recovery::pausing_at(sentinel.sentinels[0].url());
+    let (log, _listening) = log::Log::start(tracing::Level::WARN);
+    let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
+    assert_error(&error, BackendErrorKind::Permanent, "is a sentinel");
+    assert_eq!(log.text(), "");
+}
+
 /// The proxy responds like a sentinel that names the proxy itself.
 #[tokio::test]
 async fn the_primary_needs_no_role_command() {
