@@ -184,3 +184,12 @@ async fn a_user_without_channels_learns_which_to_allow() {
         take(&backend, &prefixed(user), &owner()).await;
     }
 }
+
+/// A URL from a file or a Kubernetes secret often ends with one.
+#[tokio::test]
+async fn a_newline_at_the_end_of_a_url_is_ignored() {
+    let server = RedisServer::start();
+    for end in ["\n", "/1\r\n", "?protocol=resp2\n"] {
+        round_trip(&connected(server.url() + end).await).await;
+    }
+}
