@@ -144,7 +144,7 @@ pub(crate) fn failure(error: &RedisError) -> Failure {
             } else {
                 FailureKind::Protocol
             };
-            return Failure::new(kind, error.to_string()).with_source(io_source(error));
+            return Failure::new(kind, error.to_string()).with_source(error.clone());
         }
         _ if error.is_unrecoverable_error() => (FailureKind::Disconnected, error.category()),
         _ => (FailureKind::Protocol, error.category()),
@@ -195,24 +195,4 @@ mod tests {
         let error = make_extension_error("OOM".to_owned(), text);
         assert_eq!(kind(error), FailureKind::ServerError);
     }
-}
-
-/// An I/O error that prints its cause only as its source.
-#[derive(Debug, thiserror::Error)]
-#[error("I/O error")]
-struct IoError(#[source] io::Error);
-
-/// Converts an I/O error of redis-rs into the source of our error. The original prints its cause
-/// both as its text and as its source, so a report of the whole chain would show it three times.
-fn io_source(error: &RedisError) -> RedisError {
-    let kind = if error.is_connection_refusal() {
-        io::ErrorKind::ConnectionRefused
-    } else if error.is_timeout() {
-        io::ErrorKind::TimedOut
-    } else if error.is_connection_dropped() {
-        io::ErrorKind::ConnectionReset
-    } else {
-        io::ErrorKind::Other
-    };
-    io::Error::new(kind, IoError(io::Error::new(kind, error.to_string()))).into()
 }
