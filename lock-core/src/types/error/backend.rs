@@ -200,8 +200,8 @@ impl BackendError {
     }
 
     /// Says that the message already has the text of the error from
-    /// [`with_source`](Self::with_source). [`Error::source`] then omits that error, so that a report
-    /// of the whole chain does not print it twice.
+    /// [`with_source`](Self::with_source). [`Error::source`] then omits that error, so that a
+    /// report of the whole chain does not print it twice.
     #[must_use]
     pub fn with_source_in_message(mut self) -> Self {
         self.is_source_in_message = true;
