@@ -82,29 +82,35 @@ impl LossLog {
         }
     }
 
-    /// A lock was lost, and no call returns that. `key` is set if the log may show it. A loss that
-    /// closely follows a report is only counted, and is part of the next one.
-    pub(crate) fn unnoticed(&self, key: Option<&LockKey>, reason: LossReason) {
+    /// A lock was lost, and no call returns that. `key` is set if the log may show it.
+    ///
+    /// A loss that closely follows a report is only counted. For the first such loss, this returns
+    /// the delay after which the caller must call [`report_unnoticed`](Self::report_unnoticed).
+    #[must_use]
+    pub(crate) fn unnoticed(&self, key: Option<&LockKey>, reason: LossReason) -> Option<Duration> {
         let description = match key {
             Some(key) => LockError::lost(key, reason).to_string(),
             None => reason.to_string(),
         };
         let mut unnoticed = lock(&self.unnoticed);
-        let count = unnoticed.unreported.take().map_or(0, |(count, _)| count);
-        unnoticed.unreported = Some((count.saturating_add(1), description));
-        let now = Moment::now();
-        let last_report = unnoticed.last_report;
-        if last_report.is_none_or(|last| last.until(&now) >= QUIET) {
-            unnoticed.last_report = Some(now);
-            drop(unnoticed);
+        let earlier = unnoticed.unreported.take().map_or(0, |(count, _)| count);
+        unnoticed.unreported = Some((earlier.saturating_add(1), description));
+        let since_report = unnoticed.last_report.map_or(QUIET, |last| last.elapsed());
+        drop(unnoticed);
+        let delay = QUIET.saturating_sub(since_report);
+        if delay.is_zero() {
             self.report_unnoticed();
+            return None;
         }
+        (earlier == 0).then_some(delay)
     }
 
     /// Reports the unnoticed losses that were only counted so far.
     pub(crate) fn report_unnoticed(&self) {
-        let unreported = lock(&self.unnoticed).unreported.take();
-        if let Some((count, description)) = unreported {
+        let mut unnoticed = lock(&self.unnoticed);
+        if let Some((count, description)) = unnoticed.unreported.take() {
+            unnoticed.last_report = Some(Moment::now());
+            drop(unnoticed);
             telemetry::unnoticed_losses(count, description);
         }
     }

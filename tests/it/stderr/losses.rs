@@ -231,3 +231,20 @@ async fn many_losses_give_few_lines_that_count_all_of_them() {
     }
     locks.shutdown().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_last_losses_of_a_burst_are_printed_without_a_shutdown() {
+    if let Some(child) = child() {
+        let lines = lines_of(child);
+        assert!(lines[1].starts_with("warning: 2 locks were"), "{lines:#?}");
+        return assert_eq!(lines.len(), 2);
+    }
+    let store = crate::store();
+    let locks = Locks::new(store.clone());
+    for _ in 0..3 {
+        let _guard = hold(&locks).await;
+        store.evict("secret");
+    }
+    sleep(10 * SECOND).await;
+    std::process::exit(0);
+}

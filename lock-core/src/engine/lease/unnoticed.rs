@@ -4,6 +4,7 @@
 //! it has ended, or until an [`UnnoticedLoss`] takes the debt over. That happens when the guard is
 //! dropped, when a shutdown releases it, or when the holder ignores a lost lease for a while.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -51,9 +52,18 @@ impl UnnoticedLoss {
 
 impl Drop for UnnoticedLoss {
     fn drop(&mut self) {
-        if let Some((lease, reason)) = &self.0 {
-            let key = lease.options.names_key().then_some(&lease.key);
-            lease.store().losses.unnoticed(key, *reason);
+        let Some((lease, reason)) = &self.0 else {
+            return;
+        };
+        let store = lease.store();
+        let key = lease.options.names_key().then_some(&lease.key);
+        if let Some(delay) = store.losses.unnoticed(key, *reason) {
+            // The guard also reports if the runtime ends first.
+            let store = DropGuard::new(Arc::clone(store), |store| store.losses.report_unnoticed());
+            lease.schedule.runtime().spawn(boxed(async move {
+                timer::sleep(delay).await;
+                drop(store);
+            }));
         }
     }
 }
