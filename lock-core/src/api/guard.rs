@@ -644,7 +644,7 @@ impl fmt::Debug for LockGuard {
         f.debug_struct("LockGuard")
             .field("key", self.key())
             .field("fencing", &self.fencing_token())
-            .field("remaining", &self.remaining())
+            .field("remaining", &self.lease.peek_remaining())
             .finish_non_exhaustive()
     }
 }

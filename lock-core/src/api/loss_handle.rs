@@ -110,7 +110,7 @@ impl LossHandle {
 impl fmt::Debug for LossHandle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("LossHandle")
-            .field("held", &self.is_held())
+            .field("held", &!self.lease.peek_remaining().is_zero())
             .finish_non_exhaustive()
     }
 }

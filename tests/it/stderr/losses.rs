@@ -67,9 +67,11 @@ async fn a_guard_that_is_never_dropped_does_not_hide_its_loss() {
 #[tokio::test(start_paused = true)]
 async fn a_guard_is_dropped_after_its_deadline_during_an_outage() {
     assert_prints(Some(UNCONFIRMED), async |store, locks| {
-        let _guard = hold(locks).await;
+        let guard = hold(locks).await;
         store.partition();
         sleep(31 * SECOND).await;
+        // A program that logs its guard has not acted on the loss.
+        assert!(format!("{guard:?} {:?}", guard.loss()).contains("held: false"));
     })
     .await;
 }

@@ -252,6 +252,11 @@ impl Lease {
         remaining
     }
 
+    /// Like [`remaining`](Self::remaining), for `Debug`. A loss does not count as noticed then.
+    pub(crate) fn peek_remaining(&self) -> Duration {
+        self.state().remaining(&self.options, Moment::now())
+    }
+
     /// Like [`remaining`](Self::remaining), but returns the reason if the lease has ended.
     pub(crate) fn check(&self) -> Result<Duration, LossReason> {
         let mut state = self.state();
