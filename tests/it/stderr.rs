@@ -317,3 +317,20 @@ fn a_line_appears_while_its_caller_has_locked_standard_error() {
     warn("last");
     std::process::exit(0);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_stop_reports_spawned_work_whose_refusal_nobody_receives() {
+    if let Some(child) = child() {
+        return assert_begin_with(&lines_of(child), &["warning: spawned work has not run"]);
+    }
+    let locks = Locks::new(MemoryBackend::new());
+    let handler = async {
+        for _ in 0..2 {
+            let guard = locks.lock("k").shared().acquire().await.unwrap();
+            drop(guard.spawn(async |_| sleep(3 * MINUTE).await));
+            sleep(MINUTE * 5 / 2).await;
+        }
+    };
+    let ((), has_finished) = tokio::join!(biased; handler, locks.stop(4 * MINUTE));
+    assert!(!has_finished);
+}

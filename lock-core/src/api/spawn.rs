@@ -1,20 +1,24 @@
 //! Work that must finish: it runs under its lock in a task of its own.
 
+use std::mem::DropGuard;
 use std::ops::AsyncFnOnce;
 use std::panic::resume_unwind;
 use std::pin::pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use futures_util::future::Either;
 use tokio::runtime::Handle;
 use tokio::task::JoinError;
 
 use crate::api::guard::{LockGuard, after_work};
 use crate::api::locks::Locks;
+use crate::engine::client::StoreClient;
 use crate::engine::lease::unnoticed::UnnoticedLoss;
 use crate::engine::shutdown::Call;
 use crate::runtime::timer;
-use crate::telemetry::in_current_span;
+use crate::telemetry::{self, in_current_span};
 use crate::types::error::LockError;
 
 /// A closure whose future can move to another thread. Stable Rust cannot require that of an
@@ -74,7 +78,7 @@ impl LockGuard {
     /// # Cancel safety
     ///
     /// If the future is dropped, the body keeps running, and its result is dropped. A loss is then
-    /// logged.
+    /// logged. So is the refusal by a stop, which then returns `false`.
     pub fn spawn<T, F>(
         self,
         body: F,
@@ -87,18 +91,19 @@ impl LockGuard {
         let lease = self.lease();
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
         let counted = Call::new(Arc::clone(&lease.store().spawned));
-        let begun = self.begin_work();
+        if let Err(refusal) = self.begin_work() {
+            return Either::Left(refuse(Arc::clone(lease.store()), refusal));
+        }
         let task = runtime.spawn(in_current_span(async move {
             let _counted = counted;
             let result = async move {
-                begun?;
                 let output = self.run_until_lost(pin!(body.start(&self))).await?;
                 after_work(self.release_by_policy().await, None).map(|()| output)
             };
             let result = result.await;
             (UnnoticedLoss::new(&lease, &result), result)
         }));
-        async move {
+        Either::Right(async move {
             match task.await.map_err(JoinError::try_into_panic) {
                 Ok((loss, result)) => {
                     loss.dismiss();
@@ -107,7 +112,23 @@ impl LockGuard {
                 Err(Ok(panic)) => resume_unwind(panic),
                 Err(Err(_cancelled)) => Err(LockError::Closed { key }),
             }
-        }
+        })
+    }
+}
+
+/// Returns the error for a body that a stop has refused. If the caller drops this future instead,
+/// it relies on the body running, so the work counts as cancelled.
+fn refuse<T>(
+    store: Arc<StoreClient>,
+    refusal: LockError,
+) -> impl Future<Output = Result<T, LockError>> {
+    let unreceived = DropGuard::new(store, |store| {
+        store.has_cancelled_work.store(true, Ordering::SeqCst);
+        telemetry::spawned_work_refused();
+    });
+    async move {
+        DropGuard::dismiss(unreceived);
+        Err(refusal)
     }
 }
 

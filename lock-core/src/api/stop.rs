@@ -37,7 +37,8 @@ impl Locks {
     /// the whole `limit`.
     ///
     /// A task that a body has spawned does not count as that body, and neither does code that
-    /// merely holds a guard. Their calls are refused in the second half.
+    /// merely holds a guard, such as that of `OncePer::acquire`. Their calls are refused in the
+    /// second half. A refusal that its caller receives does not make the result `false`.
     ///
     /// # Cancel safety
     ///

@@ -227,6 +227,16 @@ pub(crate) fn unnoticed_losses(count: u64, description: String) {
     report.send();
 }
 
+/// A stop has refused the body of `LockGuard::spawn`, and no caller gets the error.
+pub(crate) fn spawned_work_refused() {
+    let report = Report {
+        severity: Severity::MissedWork,
+        message: "spawned work has not run, because the locks are being stopped",
+        ..Report::default()
+    };
+    report.send();
+}
+
 /// A lease was handed off to the next waiter of this process.
 pub(crate) fn handed_off(key: &LockKey) {
     catch_panic(|| {

@@ -92,7 +92,8 @@ pub(crate) struct StoreClient {
     pub(crate) work: Arc<InFlight>,
     /// Set in the second half of a stop, in which only running bodies may start further work.
     pub(crate) admits_only_nested_work: AtomicBool,
-    /// Whether a shutdown has begun while such work was running.
+    /// Whether a shutdown has begun while such work was running, or a stop has refused work without
+    /// its caller noticing.
     pub(crate) has_cancelled_work: AtomicBool,
     /// Closed when `Locks::stop` or a shutdown begins. It stops the jobs and the standbys.
     pub(crate) stopping: InFlight,
