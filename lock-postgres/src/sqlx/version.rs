@@ -49,6 +49,9 @@ impl TransactionSource for &PgPool {
     }
 }
 
+/// The server truncates a longer `application_name`.
+const MAX_NAME_BYTES: usize = 63;
+
 /// Opens connections in addition to those of the application's pool.
 struct Sibling {
     pool: PgPool,
@@ -56,12 +59,14 @@ struct Sibling {
 }
 
 impl Sibling {
-    /// The pool's current options. They always have a name, which [`is_own_session`] needs.
+    /// The pool's current options. They have a name that the server keeps unchanged, which
+    /// [`is_own_session`] needs.
     fn options(&self) -> PgConnectOptions {
         let options = self.pool.connect_options();
         let name = options
             .get_application_name()
-            .filter(|name| !name.is_empty());
+            .filter(|name| (1..=MAX_NAME_BYTES).contains(&name.len()))
+            .filter(|name| name.bytes().all(|byte| matches!(byte, b' '..=b'~')));
         let named = (*options)
             .clone()
             .application_name(name.unwrap_or("fencelock"));

@@ -51,6 +51,29 @@ async fn locks_work_with_the_hook_of_a_pool_that_is_exhausted() {
 }
 
 #[tokio::test]
+async fn the_hook_of_a_pool_applies_with_a_name_that_the_server_would_change() {
+    let server = PostgresServer::start();
+    server.sql("CREATE SCHEMA locks");
+    let hooked = PgPoolOptions::new().after_connect(|connection, _| {
+        Box::pin(async {
+            connection
+                .execute("SET search_path = locks")
+                .await
+                .map(drop)
+        })
+    });
+    for name in ["büro".to_owned(), "n".repeat(70)] {
+        let options: PgConnectOptions = server.url().parse().unwrap();
+        let pool = hooked
+            .clone()
+            .connect_lazy_with(options.application_name(&name));
+        let backend = PostgresBackend::from_sqlx(&pool).unwrap();
+        backend.migrate().await.unwrap();
+        assert_eq!(server.sql("SELECT to_regclass('public.fencelock')"), "");
+    }
+}
+
+#[tokio::test]
 async fn the_settings_of_another_client_of_a_pooler_are_ignored() {
     let (server, direct) = server_and_client().await;
     server.sql("CREATE SCHEMA tenant; CREATE ROLE visitor");
