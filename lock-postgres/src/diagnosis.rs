@@ -20,7 +20,7 @@ impl Database {
         findings.push(server.diagnose_tls());
         match self.usable_layout().await {
             Ok(layout) => findings.extend([
-                Finding::passed("table", "the table fencelock exists"),
+                self.diagnose_table().await,
                 migration(layout),
                 self.diagnose_rights().await.unwrap_or_else(|error| {
                     let advice =
@@ -44,6 +44,23 @@ impl Database {
             return Err(missing_key());
         }
         Ok(layout)
+    }
+
+    async fn diagnose_table(&self) -> Finding {
+        let mut sessions = self.connections.open_sessions();
+        let may_be_pooled = sessions.any(|session| !session.connection.is_direct());
+        drop(sessions);
+        if !may_be_pooled || !self.is_selected_by_path().await {
+            return Finding::passed("table", "the table fencelock exists");
+        }
+        let text = format!(
+            "the database has several lock tables, and this client uses {}. Behind a pooler, a \
+             client with the same URL may use another one, depending on its version and on the \
+             pooler's settings",
+            self.texts.table().identifier()
+        );
+        let advice = "name the schema that has your locks with `?schema=` in the URL";
+        Finding::new("table", Verdict::Warning, text, advice)
     }
 
     async fn diagnose_recovery(&self) -> Finding {

@@ -96,6 +96,11 @@ impl Database {
         choice.ambiguity.map_or(Ok(choice.layout), Err)
     }
 
+    /// Whether only the `search_path` selects the table among several.
+    pub(crate) async fn is_selected_by_path(&self) -> bool {
+        self.table.schema().is_none() && self.find().await.is_ok_and(|choice| choice.has_several)
+    }
+
     async fn find(&self) -> Result<Choice, BackendError> {
         let rows = self.list_tables().await;
         let rows = rows.map_err(|failure| match BackendError::from(failure) {

@@ -1,5 +1,6 @@
 //! A pooler gives the backend sessions in which other clients have changed settings.
 
+use lock_core::backend::force::Verdict;
 use lock_core::{
     AcquireRequest, BackendErrorKind, ForceRelease as _, LockBackend as _, Locks, Ownership,
 };
@@ -194,4 +195,23 @@ async fn the_search_path_in_the_options_of_a_url_selects_a_table_but_creates_no_
     let direct = client_of(&(server.url() + options)).await;
     take(&direct, &key("k"), &owner()).await;
     busy(&pooled, AcquireRequest::new(&key("k"), &owner(), TTL)).await;
+}
+
+/// A `SET` of the pooler selects another table for a client that does not restore its login.
+#[tokio::test]
+async fn a_check_behind_a_pooler_asks_for_the_schema_if_there_are_several_tables() {
+    let (server, _) = server_and_client().await;
+    server.sql("CREATE SCHEMA tenant; ALTER ROLE postgres SET search_path = public");
+    client_of(&(server.url() + "?schema=tenant")).await;
+    let pooler = PgBouncer::start(&server);
+    for (url, expected) in [
+        (pooler.url(), Verdict::Warning),
+        (pooler.url() + "?schema=public", Verdict::Passed),
+        (server.url(), Verdict::Passed),
+    ] {
+        let backend = PostgresBackend::connect(&url).await.unwrap();
+        let mut findings = backend.diagnose(&key("k")).await.into_iter();
+        let table = findings.find(|found| found.topic == "table").unwrap();
+        assert_eq!(table.verdict, expected, "{url}");
+    }
 }
