@@ -43,7 +43,7 @@ fn the_first_exits_late(code: i32, of_standbys: [i32; 2]) {
 fn the_first_machine_dies() {
     let stage = Stage::new();
     let (first, standbys) = start_machines(&stage);
-    // After one renewal, the lock outlasts the usual wait.
+    // After one renewal, the lock lasts longer than the usual wait.
     thread::sleep(4 * SECOND);
     let job = stage.pid("pid");
     let enforcer = first.enforcer(job).unwrap();

@@ -1,6 +1,6 @@
 //! A single call that stands by for its whole period, as `fencelock run --once-per` does.
 //!
-//! Invariant: the lock's wait limits only the time without a holder. So the call outlasts any
+//! Invariant: the lock's wait limits only the time without a holder. So the call survives any
 //! holder, but a store that is down or grants nothing still ends it. If the period ends sooner than
 //! that wait, the call waits as long as any other.
 //!
