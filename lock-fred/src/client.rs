@@ -1,5 +1,6 @@
 //! Opening connections with fred.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use fred::clients::Client as FredClient;
@@ -9,12 +10,10 @@ use fred::types::RespVersion;
 use fred::types::config::{
     Config, ConnectionConfig, Options, PerformanceConfig, Server, ServerConfig, TcpConfig,
 };
-use futures_util::stream::BoxStream;
-use lock_core::backend::kit::{AbortOnDrop, LoginPauses, LoginTimeout, boxed};
+use lock_core::backend::kit::{AbortOnDrop, boxed};
 use lock_redis_core::{
-    Address, ChannelKind, Client, DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT,
-    DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Deployment, Endpoint, Event, Failure,
-    FailureKind, Protocol, Resolver, TCP_KEEPALIVE,
+    Address, ChannelKind, Client, Connection, Deployment, Endpoint, Failure, FailureKind, Protocol,
+    Settings, Subscription, TCP_KEEPALIVE, async_trait,
 };
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -28,39 +27,33 @@ use crate::tasks::Tasks;
 /// How many unread messages a connection buffers.
 const MAX_MESSAGES: usize = 128;
 
-/// The client library fred.
-pub(crate) enum Fred {}
-
-/// The settings that fred needs in addition to an address and credentials.
-#[derive(Clone, Default)]
-pub(crate) struct Settings {
+/// The client library fred, with the settings that it needs in addition to an [`Endpoint`].
+#[derive(Default)]
+pub(crate) struct Fred {
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<fred::types::config::TlsConnector>,
     /// The `Config` that the application passed in.
-    template: Option<Box<Config>>,
+    pub(crate) template: Option<Config>,
 }
 
+#[async_trait]
 impl Client for Fred {
-    type Settings = Settings;
-    type Connection = FredConnection;
-    type Subscriber = FredSubscriber;
-
-    const FEATURE: &'static str = "fred";
-    const HAS_TLS: bool = cfg!(feature = "tls");
-
-    #[cfg(feature = "tls")]
-    fn has_certificates(settings: &Settings) -> bool {
-        settings.certificates.is_some()
+    fn feature(&self) -> &'static str {
+        "fred"
     }
 
-    #[cfg(not(feature = "tls"))]
-    fn has_certificates(_: &Settings) -> bool {
-        false
+    fn has_tls(&self) -> bool {
+        cfg!(feature = "tls")
     }
 
     #[cfg(feature = "tls")]
-    fn can_verify_other_name(server: &Endpoint<Settings>) -> bool {
-        match (&server.library.template, &server.address) {
+    fn has_certificates(&self) -> bool {
+        self.certificates.is_some()
+    }
+
+    #[cfg(feature = "tls")]
+    fn can_verify_other_name(&self, server: &Endpoint) -> bool {
+        match (&self.template, &server.address) {
             (Some(config), Address::Tcp(host, port)) => {
                 crate::tls::server_name(config, host, *port).is_none()
             }
@@ -68,21 +61,22 @@ impl Client for Fred {
         }
     }
 
-    async fn connect(server: &Endpoint<Settings>) -> Result<FredConnection, Failure> {
-        open(server, 1).await
+    async fn connect(&self, server: &Endpoint) -> Result<Box<dyn Connection>, Failure> {
+        Ok(Box::new(open(self, server, 1).await?))
     }
 
     async fn subscriber(
-        server: &Endpoint<Settings>,
+        &self,
+        server: &Endpoint,
         channels: ChannelKind,
-    ) -> Result<(FredSubscriber, BoxStream<'static, Event>), Failure> {
-        let connection = open(server, MAX_MESSAGES).await?;
-        Ok(FredSubscriber::new(connection, channels))
+    ) -> Result<Subscription, Failure> {
+        let connection = open(self, server, MAX_MESSAGES).await?;
+        Ok(FredSubscriber::start(connection, channels))
     }
 }
 
 /// The servers of `config`, with all its settings.
-pub(crate) fn deployment(config: Config) -> Deployment<Fred> {
+pub(crate) fn deployment(config: Config) -> Deployment {
     let nodes = config.server.hosts();
     let nodes = nodes.iter().map(|node| address(&node.host, node.port));
     match &config.server {
@@ -124,43 +118,29 @@ fn address(host: &str, port: u16) -> Address {
     Address::Tcp(host.to_owned(), port)
 }
 
-fn endpoint(config: &Config, address: Address) -> Endpoint<Settings> {
+fn endpoint(config: &Config, address: Address) -> Endpoint {
+    let library = Fred {
+        #[cfg(feature = "tls")]
+        certificates: None,
+        template: Some(config.clone()),
+    };
     Endpoint {
-        address,
-        host_name: None,
-        certificate_names: Vec::new(),
-        resolver: Resolver::default(),
         username: config.username.clone(),
         password: config.password.clone(),
-        credentials: None,
         database: config.database.unwrap_or_default().into(),
         protocol: if config.version == RespVersion::RESP3 {
             Protocol::Resp3
         } else {
             Protocol::Resp2
         },
-        may_fall_back: false,
-        allow_eviction: false,
-        recovery_pause: None,
         tls: config.uses_tls(),
-        tls_files: None,
-        connect_timeout: DEFAULT_CONNECT_TIMEOUT,
-        login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
-        login_pauses: LoginPauses::default(),
-        connection_wait: DEFAULT_CONNECTION_WAIT,
-        response_timeout: DEFAULT_RESPONSE_TIMEOUT,
-        probe_timeout: DEFAULT_PROBE_TIMEOUT,
-        library: Settings {
-            #[cfg(feature = "tls")]
-            certificates: None,
-            template: Some(Box::new(config.clone())),
-        },
+        ..Endpoint::new(address, &Settings::new(Arc::new(library)))
     }
 }
 
 /// fred's settings for a server.
-fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
-    let template = server.library.template.as_deref();
+fn config(library: &Fred, server: &Endpoint) -> Result<Config, Failure> {
+    let template = library.template.as_ref();
     let database = u8::try_from(server.database).map_err(|_| {
         Failure::new(
             FailureKind::Config,
@@ -180,7 +160,7 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
     };
     #[cfg(feature = "tls")]
     if template.is_none() && server.tls {
-        config.tls = Some(crate::tls::connector(server)?.into());
+        config.tls = Some(crate::tls::connector(library, server)?.into());
     }
     config.server = match &server.address {
         #[cfg(unix)]
@@ -193,7 +173,7 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
             ));
         }
         Address::Tcp(host, port) => ServerConfig::Centralized {
-            server: node(server, host, *port),
+            server: node(library, server, host, *port),
         },
     };
     Ok(config)
@@ -201,9 +181,9 @@ fn config(server: &Endpoint<Settings>) -> Result<Config, Failure> {
 
 /// The server at the resolved address, with the name for its certificate.
 #[cfg(feature = "tls")]
-fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
+fn node(library: &Fred, server: &Endpoint, host: &str, port: u16) -> Server {
     let name = server.host_name.as_deref().unwrap_or(host);
-    let template = server.library.template.as_deref();
+    let template = library.template.as_ref();
     let mapped = template.and_then(|config| crate::tls::server_name(config, name, port));
     let mut node = Server::new(in_brackets(host), port);
     node.tls_server_name = Some(mapped.as_deref().unwrap_or(name).into());
@@ -213,8 +193,8 @@ fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
 /// The server at the resolved address. The application's `Config` can have TLS even if this crate
 /// is built without it. fred then gets the host name, because we cannot set `tls_server_name`.
 #[cfg(not(feature = "tls"))]
-fn node(server: &Endpoint<Settings>, host: &str, port: u16) -> Server {
-    let Some(template) = server.library.template.as_deref().filter(|_| server.tls) else {
+fn node(library: &Fred, server: &Endpoint, host: &str, port: u16) -> Server {
+    let Some(template) = library.template.as_ref().filter(|_| server.tls) else {
         return Server::new(in_brackets(host), port);
     };
     let name = in_brackets(server.host_name.as_deref().unwrap_or(host));
@@ -235,7 +215,11 @@ fn in_brackets(host: &str) -> String {
 }
 
 /// Opens a connection that buffers up to `max_messages` unread messages.
-async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredConnection, Failure> {
+async fn open(
+    library: &Fred,
+    server: &Endpoint,
+    max_messages: usize,
+) -> Result<FredConnection, Failure> {
     let performance = PerformanceConfig {
         broadcast_channel_capacity: max_messages,
         ..PerformanceConfig::default()
@@ -250,7 +234,7 @@ async fn open(server: &Endpoint<Settings>, max_messages: usize) -> Result<FredCo
         },
         ..ConnectionConfig::default()
     };
-    let mut config = config(server)?;
+    let mut config = config(library, server)?;
     if !can_be_inlined(&config) {
         config.version = RespVersion::RESP2;
     }

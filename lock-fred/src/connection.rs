@@ -12,7 +12,9 @@ use fred::interfaces::ClientLike;
 use fred::types::{ClusterHash, CustomCommand, Resp3Frame, Value};
 use futures_util::future::{BoxFuture, join_all};
 use lock_core::backend::kit::AbortOnDrop;
-use lock_redis_core::{Connection, Failure, FailureKind, Reply, unless_all_failed};
+use lock_redis_core::{
+    Connection, Failure, FailureKind, Replies, Reply, async_trait, unless_all_failed,
+};
 use tokio::sync::watch;
 use tokio::task::coop::unconstrained;
 
@@ -29,6 +31,7 @@ pub(crate) struct FredConnection {
     _driver: AbortOnDrop,
 }
 
+#[async_trait]
 impl Connection for FredConnection {
     fn is_closed(&self) -> bool {
         self.ended.has_changed().is_err()
@@ -38,10 +41,7 @@ impl Connection for FredConnection {
         hold_while_handing_over(self.request(command), || self.gate.read()).await
     }
 
-    async fn send_all(
-        &self,
-        commands: &[Vec<&str>],
-    ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
+    async fn send_all(&self, commands: &[Vec<&str>]) -> Result<Replies, Failure> {
         // A task that has used up its tokio budget would not pass a command to the client in its
         // first poll. After that, `join_all` polls many futures in the order of their wake-ups.
         let request = |command| unconstrained(self.request(command));

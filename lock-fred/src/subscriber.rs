@@ -12,8 +12,11 @@ use fred::interfaces::{ClientLike, EventInterface, PubsubInterface};
 use fred::types::Message;
 use fred::types::config::Options;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
-use futures_util::stream::{self, BoxStream, StreamExt};
-use lock_redis_core::{ChannelKind, Connection, Event, Failure, FailureKind, Reply, Subscriber};
+use futures_util::stream::{self, StreamExt};
+use lock_redis_core::{
+    ChannelKind, Confirmation, Connection, Event, Failure, FailureKind, Reply, Subscriber,
+    Subscription, async_trait,
+};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio::sync::{Mutex, watch};
 
@@ -38,10 +41,7 @@ type PendingReply = BoxFuture<'static, Result<Reply, Failure>>;
 const UNUSED_CHANNEL: &str = "fencelock:unused";
 
 impl FredSubscriber {
-    pub(crate) fn new(
-        connection: FredConnection,
-        channels: ChannelKind,
-    ) -> (Self, BoxStream<'static, Event>) {
+    pub(crate) fn start(connection: FredConnection, channels: ChannelKind) -> Subscription {
         let state = (connection.client.message_rx(), connection.ended.clone());
         let events = stream::unfold(state, |mut state| async move {
             let event = next_event(&mut state.0, &state.1).await?;
@@ -54,7 +54,7 @@ impl FredSubscriber {
             spare: Mutex::default(),
             is_shifted: AtomicBool::new(false),
         };
-        (subscriber, events.boxed())
+        (Box::new(subscriber), events.boxed())
     }
 
     fn client(&self) -> &Client {
@@ -68,35 +68,35 @@ impl FredSubscriber {
         Ok(())
     }
 
-    async fn subscribe_plain(&self, channels: &[String]) -> Result<Result<(), Failure>, Failure> {
+    async fn subscribe_plain(&self, channels: &[String]) -> Result<Confirmation, Failure> {
         let sent = self.client().subscribe(channels.to_vec());
         self.confirmed(Box::pin(sent)).await
     }
 
     /// fred returns the confirmation of `SSUBSCRIBE` if it does not know that the command
     /// subscribes.
-    async fn subscribe_sharded(&self, channel: &str) -> Result<Result<(), Failure>, Failure> {
+    async fn subscribe_sharded(&self, channel: &str) -> Result<Confirmation, Failure> {
         match self.connection.send(&["SSUBSCRIBE", channel]).await {
-            Ok(Reply::List(parts)) if confirms(&parts, channel) => Ok(Ok(())),
+            Ok(Reply::List(parts)) if confirms(&parts, channel) => Ok(Confirmation::Confirmed),
             Ok(_) => Err(unexpected("SSUBSCRIBE")),
-            Err(refusal) if refusal.is_server_error() => Ok(Err(refusal)),
+            Err(refusal) if refusal.is_server_error() => Ok(Confirmation::Rejected(refusal)),
             Err(failure) => Err(failure),
         }
     }
 
-    async fn unsubscribe_sharded(&self, channel: &str) -> Result<Result<(), Failure>, Failure> {
+    async fn unsubscribe_sharded(&self, channel: &str) -> Result<Confirmation, Failure> {
         let sent = Box::pin(self.client().sunsubscribe(channel.to_owned()));
         let sent = self.connection.while_open(sent).await;
         sent.map_err(|error| failure(&error))?;
         let (number, pong) = self.numbered_ping();
         match self.received(pong).await {
-            Ok(pong) if number_of(&pong) == Some(number) => Ok(Ok(())),
+            Ok(pong) if number_of(&pong) == Some(number) => Ok(Confirmation::Confirmed),
             Ok(_) => Err(unexpected("PING")),
             Err(refusal) if refusal.is_server_error() => {
                 // The reply to the PING is still pending, and fred will match it with another
                 // request.
                 self.is_shifted.store(true, Ordering::Relaxed);
-                Ok(Err(refusal))
+                Ok(Confirmation::Rejected(refusal))
             }
             Err(failure) => Err(failure),
         }
@@ -109,12 +109,12 @@ impl FredSubscriber {
     async fn confirmed(
         &self,
         sent: BoxFuture<'_, Result<(), Error>>,
-    ) -> Result<Result<(), Failure>, Failure> {
+    ) -> Result<Confirmation, Failure> {
         let mut spare = self.spare.lock().await;
         if spare.is_none() {
             let dropped = self.send(&["UNSUBSCRIBE", UNUSED_CHANNEL]);
-            if let Err(refusal) = self.settle(&mut spare, dropped).await? {
-                return Ok(Err(refusal));
+            if let Confirmation::Rejected(refusal) = self.settle(&mut spare, dropped).await? {
+                return Ok(Confirmation::Rejected(refusal));
             }
         }
         let first = spare.take().ok_or_else(|| unexpected("PING"))?;
@@ -129,12 +129,12 @@ impl FredSubscriber {
         &self,
         spare: &mut Option<PendingReply>,
         first: PendingReply,
-    ) -> Result<Result<(), Failure>, Failure> {
+    ) -> Result<Confirmation, Failure> {
         let (number, second) = self.numbered_ping();
         let refusal = match self.received(first).await {
             Ok(pong) if number_of(&pong) == Some(number) => {
                 *spare = Some(second);
-                return Ok(Ok(()));
+                return Ok(Confirmation::Confirmed);
             }
             Err(refusal) if refusal.is_server_error() => refusal,
             Ok(_) => return Err(unexpected("PING")),
@@ -154,7 +154,7 @@ impl FredSubscriber {
             Ok(_) => return Err(unexpected("PING")),
             Err(failure) => return Err(failure),
         }
-        Ok(Err(refusal))
+        Ok(Confirmation::Rejected(refusal))
     }
 
     fn numbered_ping(&self) -> (u64, PendingReply) {
@@ -201,8 +201,9 @@ impl FredSubscriber {
     }
 }
 
+#[async_trait]
 impl Subscriber for FredSubscriber {
-    async fn subscribe(&self, channels: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
+    async fn subscribe(&self, channels: &[String]) -> Result<Vec<Confirmation>, Failure> {
         self.check()?;
         if self.channels == ChannelKind::Sharded {
             let sent = channels
@@ -210,8 +211,8 @@ impl Subscriber for FredSubscriber {
                 .map(|channel| self.subscribe_sharded(channel));
             return join_all(sent).await.into_iter().collect();
         }
-        if self.subscribe_plain(channels).await?.is_ok() {
-            return Ok(channels.iter().map(|_| Ok(())).collect());
+        if let Confirmation::Confirmed = self.subscribe_plain(channels).await? {
+            return Ok(vec![Confirmation::Confirmed; channels.len()]);
         }
         // A rejection is for one channel, but the server does not say which.
         let mut results = Vec::with_capacity(channels.len());
@@ -221,7 +222,7 @@ impl Subscriber for FredSubscriber {
         Ok(results)
     }
 
-    async fn unsubscribe(&self, channels: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
+    async fn unsubscribe(&self, channels: &[String]) -> Result<Vec<Confirmation>, Failure> {
         self.check()?;
         if self.channels == ChannelKind::Sharded {
             let mut results = Vec::with_capacity(channels.len());
@@ -231,11 +232,11 @@ impl Subscriber for FredSubscriber {
             return Ok(results);
         }
         let sent = self.client().unsubscribe(channels.to_vec());
-        let result = self.confirmed(Box::pin(sent)).await?;
-        Ok(channels.iter().map(|_| result.clone()).collect())
+        let confirmation = self.confirmed(Box::pin(sent)).await?;
+        Ok(vec![confirmation; channels.len()])
     }
 
-    async fn ping(&self) -> Result<Result<(), Failure>, Failure> {
+    async fn ping(&self) -> Result<Confirmation, Failure> {
         self.check()?;
         let mut spare = self.spare.lock().await;
         let (number, mut pong) = self.numbered_ping();
@@ -244,9 +245,9 @@ impl Subscriber for FredSubscriber {
             *spare = Some(std::mem::replace(&mut pong, first));
         }
         match self.received(pong).await {
-            Ok(pong) if number_of(&pong) == Some(number) => Ok(Ok(())),
+            Ok(pong) if number_of(&pong) == Some(number) => Ok(Confirmation::Confirmed),
             Ok(_) => Err(unexpected("PING")),
-            Err(refusal) if refusal.is_server_error() => Ok(Err(refusal)),
+            Err(refusal) if refusal.is_server_error() => Ok(Confirmation::Rejected(refusal)),
             Err(failure) => Err(failure),
         }
     }

@@ -3,11 +3,20 @@
 use fred::types::config::{Config, TlsConnector, TlsHostMapping};
 use lock_redis_core::{Endpoint, Failure, FailureKind};
 
-use crate::client::Settings;
+use crate::client::Fred;
+
+impl Fred {
+    pub(crate) const fn with_certificates(certificates: TlsConnector) -> Self {
+        Self {
+            certificates: Some(certificates),
+            template: None,
+        }
+    }
+}
 
 /// The application's certificates, or else those of the URL or the system.
-pub(crate) fn connector(server: &Endpoint<Settings>) -> Result<TlsConnector, Failure> {
-    if let Some(certificates) = &server.library.certificates {
+pub(crate) fn connector(library: &Fred, server: &Endpoint) -> Result<TlsConnector, Failure> {
+    if let Some(certificates) = &library.certificates {
         return Ok(certificates.clone());
     }
     let config = server.read_tls_files()?.client_config();

@@ -2,8 +2,10 @@
 //! fields.
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
+use lock_core::backend::kit::{Boxed, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::connect::settings::Settings;
@@ -12,11 +14,12 @@ use crate::locks::backend::Backend;
 use crate::topology::Deployment;
 
 /// The settings of a backend that is not connected yet.
-pub struct Builder<C: Client> {
+#[derive(Debug, Clone)]
+pub struct Builder {
     /// The URLs of the servers: a single server, the sentinels, or some nodes of a cluster.
     pub servers: Servers,
     /// How to connect to each server.
-    pub settings: Settings<C::Settings>,
+    pub settings: Settings,
     /// How many replicas must acknowledge a grant before it counts.
     pub min_replicas: u16,
     /// Whether to send native commands instead of scripts.
@@ -51,33 +54,13 @@ impl fmt::Debug for Servers {
     }
 }
 
-impl<C: Client> Clone for Builder<C> {
-    fn clone(&self) -> Self {
-        Self {
-            servers: self.servers.clone(),
-            settings: self.settings.clone(),
-            ..*self
-        }
-    }
-}
-
-impl<C: Client> fmt::Debug for Builder<C> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Builder")
-            .field("servers", &self.servers)
-            .field("connect_timeout", &self.settings.connect_timeout)
-            .field("response_timeout", &self.settings.response_timeout)
-            .finish_non_exhaustive()
-    }
-}
-
-impl<C: Client> Builder<C> {
+impl Builder {
     /// Creates a builder with the default settings.
     #[must_use]
-    pub fn new(servers: Servers) -> Self {
+    pub fn new(servers: Servers, client: Arc<dyn Client>) -> Self {
         Self {
             servers,
-            settings: Settings::default(),
+            settings: Settings::new(client),
             min_replicas: 0,
             native: false,
             survives_restart: false,
@@ -92,10 +75,13 @@ impl<C: Client> Builder<C> {
     ///
     /// If the settings are invalid, there is no connection within the connect timeout, or a server
     /// may evict locks.
-    pub async fn connect(self) -> Result<Backend<C>, BackendError> {
-        let backend = self.connect_lazy()?;
-        backend.connect().await?;
-        Ok(backend)
+    pub fn connect(self) -> Boxed<'static, Result<Backend, BackendError>> {
+        // Boxed, so that the code for connecting stays out of the caller's crate.
+        boxed(async move {
+            let backend = self.connect_lazy()?;
+            backend.connect().await?;
+            Ok(backend)
+        })
     }
 
     /// Returns a backend that connects on first use.
@@ -103,7 +89,7 @@ impl<C: Client> Builder<C> {
     /// # Errors
     ///
     /// If the settings are invalid.
-    pub fn connect_lazy(&self) -> Result<Backend<C>, BackendError> {
+    pub fn connect_lazy(&self) -> Result<Backend, BackendError> {
         if self.settings.response_timeout.is_zero() {
             return Err(BackendError::new(
                 BackendErrorKind::Invalid,

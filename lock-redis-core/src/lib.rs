@@ -33,6 +33,8 @@ mod builder;
 mod connect;
 mod driver;
 mod errors;
+#[cfg(test)]
+mod fake_server;
 // The example needs `fencelock`, so that crate tests it.
 #[cfg_attr(not(doctest), doc = include_str!("guide.md"))]
 pub mod guide {}
@@ -48,12 +50,13 @@ pub use builder::{Builder, Servers};
 pub use connect::endpoint::{Address, Endpoint, Protocol};
 pub use connect::server_url::{TlsFile, TlsFiles};
 pub use connect::settings::{
-    DEFAULT_CONNECT_TIMEOUT, DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT,
-    DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings, TCP_KEEPALIVE,
+    DEFAULT_CONNECT_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, DEFAULT_SUBSCRIPTIONS_AT_MOST, Settings,
+    TCP_KEEPALIVE,
 };
-pub use driver::{ChannelKind, Client, Connection, Event, Subscriber};
+pub use driver::{ChannelKind, Client, Confirmation, Connection, Event, Subscriber, Subscription};
 pub use errors::failure::{Failure, FailureKind, unless_all_failed};
-pub use lock_core::backend::kit::{Boxed, CredentialsSource, Resolver, boxed};
+pub use futures_util::future::BoxFuture;
+pub use lock_core::backend::kit::{CredentialsSource, Resolver};
 pub use locks::backend::Backend;
-pub use reply::Reply;
+pub use reply::{Replies, Reply};
 pub use topology::Deployment;

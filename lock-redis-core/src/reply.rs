@@ -1,5 +1,10 @@
 //! A server's reply, independent of the client library.
 
+use crate::errors::failure::Failure;
+
+/// The result of each command of a pipeline, in order.
+pub type Replies = Vec<Result<Reply, Failure>>;
+
 /// The maximum length in bytes of a text in a reply of our scripts.
 const MAX_SCRIPT_TEXT: usize = 1024;
 

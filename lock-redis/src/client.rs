@@ -4,12 +4,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use futures_util::stream::BoxStream;
-use lock_core::backend::kit::{LoginPauses, LoginTimeout};
 use lock_redis_core::{
-    Address, ChannelKind, Client, Connection as _, DEFAULT_CONNECT_TIMEOUT,
-    DEFAULT_CONNECTION_WAIT, DEFAULT_PROBE_TIMEOUT, DEFAULT_RESPONSE_TIMEOUT, Endpoint, Event,
-    Failure, Protocol, Resolver, TCP_KEEPALIVE,
+    Address, ChannelKind, Client, Connection, Endpoint, Failure, Protocol, Settings, Subscription,
+    TCP_KEEPALIVE, async_trait,
 };
 use redis::aio::{MultiplexedConnection, PubSub};
 use redis::io::AsyncDNSResolver;
@@ -26,37 +23,31 @@ use crate::connection::{Multiplexed, failure};
 use crate::io_task::RunningIo;
 use crate::subscriber::RedisSubscriber;
 
-/// The client library redis-rs.
-pub(crate) enum RedisRs {}
-
-/// The settings that redis-rs needs in addition to an address and credentials.
-#[derive(Clone, Default)]
-pub(crate) struct Settings {
+/// The client library redis-rs, with the settings that it needs in addition to an [`Endpoint`].
+#[derive(Default)]
+pub(crate) struct RedisRs {
     #[cfg(feature = "tls")]
     pub(crate) certificates: Option<crate::TlsCertificates>,
     /// The settings of the application's client.
-    pub(crate) template: Option<Box<ConnectionInfo>>,
+    pub(crate) template: Option<ConnectionInfo>,
 }
 
+#[async_trait]
 impl Client for RedisRs {
-    type Settings = Settings;
-    type Connection = Multiplexed;
-    type Subscriber = RedisSubscriber;
+    fn feature(&self) -> &'static str {
+        "redis"
+    }
 
-    const FEATURE: &'static str = "redis";
-    const HAS_TLS: bool = cfg!(feature = "tls");
+    fn has_tls(&self) -> bool {
+        cfg!(feature = "tls")
+    }
 
     #[cfg(feature = "tls")]
-    fn has_certificates(settings: &Settings) -> bool {
-        settings.certificates.is_some()
+    fn has_certificates(&self) -> bool {
+        self.certificates.is_some()
     }
 
-    #[cfg(not(feature = "tls"))]
-    fn has_certificates(_: &Settings) -> bool {
-        false
-    }
-
-    async fn connect(server: &Endpoint<Settings>) -> Result<Multiplexed, Failure> {
+    async fn connect(&self, server: &Endpoint) -> Result<Box<dyn Connection>, Failure> {
         // redis-rs reports every rejection of `AUTH` as a wrong password, and of `SELECT` as a
         // wrong database. That would hide the real error of a server that is full or busy.
         let sends_password = server.protocol == Protocol::Resp2;
@@ -71,7 +62,7 @@ impl Client for RedisRs {
                 Ok(())
             });
         }
-        let (connection, _io) = connect(server, !sends_password, config, alive).await?;
+        let (connection, _io) = connect(self, server, !sends_password, config, alive).await?;
         let connection = Multiplexed {
             connection,
             end: (_io.is_some() || server.protocol == Protocol::Resp3).then_some(end),
@@ -96,22 +87,25 @@ impl Client for RedisRs {
             let database = server.database.to_string();
             connection.send(&["SELECT", &database]).await?;
         }
-        Ok(connection)
+        Ok(Box::new(connection))
     }
 
     async fn subscriber(
-        server: &Endpoint<Settings>,
+        &self,
+        server: &Endpoint,
         channels: ChannelKind,
-    ) -> Result<(RedisSubscriber, BoxStream<'static, Event>), Failure> {
+    ) -> Result<Subscription, Failure> {
         match server.protocol {
-            Protocol::Resp2 => RedisSubscriber::over_resp2(server).await,
-            Protocol::Resp3 => RedisSubscriber::over_resp3(server, config(server), channels).await,
+            Protocol::Resp2 => RedisSubscriber::over_resp2(self, server).await,
+            Protocol::Resp3 => {
+                RedisSubscriber::over_resp3(self, server, config(server), channels).await
+            }
         }
     }
 }
 
 /// The server of the application's client, with all settings of that client.
-pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
+pub(crate) fn endpoint(client: &redis::Client) -> Endpoint {
     let info = client.get_connection_info();
     let settings = info.redis_settings();
     let (address, tls) = match info.addr() {
@@ -121,52 +115,40 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint<Settings> {
         // There are no others in this version of redis-rs.
         other => (Address::Tcp(other.to_string(), 0), false),
     };
+    let library = RedisRs {
+        #[cfg(feature = "tls")]
+        certificates: None,
+        template: Some(info.clone()),
+    };
     Endpoint {
-        address,
-        host_name: None,
-        certificate_names: Vec::new(),
-        resolver: Resolver::default(),
         username: settings.username().map(str::to_owned),
         password: settings.password().map(str::to_owned),
-        credentials: None,
         database: u32::try_from(settings.db()).unwrap_or(u32::MAX),
         // RESP2 is only the default of redis-rs. Over it, redis-rs does not report that the
         // connection has closed, so a holder could not tell a restarted server of its locks.
         protocol: Protocol::Resp3,
         may_fall_back: settings.protocol() != ProtocolVersion::RESP3,
-        allow_eviction: false,
-        recovery_pause: None,
         tls,
-        tls_files: None,
-        connect_timeout: DEFAULT_CONNECT_TIMEOUT,
-        login_timeout: LoginTimeout::growing(DEFAULT_CONNECT_TIMEOUT),
-        login_pauses: LoginPauses::default(),
-        connection_wait: DEFAULT_CONNECTION_WAIT,
-        response_timeout: DEFAULT_RESPONSE_TIMEOUT,
-        probe_timeout: DEFAULT_PROBE_TIMEOUT,
-        library: Settings {
-            #[cfg(feature = "tls")]
-            certificates: None,
-            template: Some(Box::new(info.clone())),
-        },
+        ..Endpoint::new(address, &Settings::new(Arc::new(library)))
     }
 }
 
 /// Opens a connection for commands. redis-rs starts a task for it, unless we open the socket
 /// ourselves. To do that we need all settings, which redis-rs hides for the application's clients.
 async fn connect(
-    server: &Endpoint<Settings>,
+    library: &RedisRs,
+    server: &Endpoint,
     with_credentials: bool,
     config: AsyncConnectionConfig,
     alive: watch::Sender<()>,
 ) -> Result<(MultiplexedConnection, Option<RunningIo>), Failure> {
-    let client = open(server, with_credentials).map_err(|error| failure(&error))?;
+    let client = open(library, server, with_credentials).map_err(|error| failure(&error))?;
     let info = client.get_connection_info();
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::connect(server).await? {
+    if let Some(stream) = crate::tls::connect(library, server).await? {
         return multiplex(info, stream, config, alive).await;
     }
-    let (ConnectionAddr::Tcp(host, port), None) = (info.addr(), &server.library.template) else {
+    let (ConnectionAddr::Tcp(host, port), None) = (info.addr(), &library.template) else {
         let connection = client.get_multiplexed_async_connection_with_config(&config);
         return Ok((connection.await.map_err(|error| failure(&error))?, None));
     };
@@ -175,12 +157,13 @@ async fn connect(
 
 /// Opens a connection for subscriptions over RESP3.
 pub(crate) async fn connect_for_pushes(
-    server: &Endpoint<Settings>,
+    library: &RedisRs,
+    server: &Endpoint,
     config: AsyncConnectionConfig,
 ) -> Result<(MultiplexedConnection, Option<RunningIo>), Failure> {
-    let client = open(server, true).map_err(|error| failure(&error))?;
+    let client = open(library, server, true).map_err(|error| failure(&error))?;
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::connect(server).await? {
+    if let Some(stream) = crate::tls::connect(library, server).await? {
         return multiplex(client.get_connection_info(), stream, config, ()).await;
     }
     let connection = client.get_multiplexed_async_connection_with_config(&config);
@@ -188,10 +171,13 @@ pub(crate) async fn connect_for_pushes(
 }
 
 /// Opens a connection for subscriptions over RESP2.
-pub(crate) async fn connect_for_pubsub(server: &Endpoint<Settings>) -> Result<PubSub, Failure> {
-    let client = open(server, true).map_err(|error| failure(&error))?;
+pub(crate) async fn connect_for_pubsub(
+    library: &RedisRs,
+    server: &Endpoint,
+) -> Result<PubSub, Failure> {
+    let client = open(library, server, true).map_err(|error| failure(&error))?;
     #[cfg(feature = "tls")]
-    if let Some(stream) = crate::tls::connect(server).await? {
+    if let Some(stream) = crate::tls::connect(library, server).await? {
         let connection = PubSub::new(client.get_connection_info().redis_settings(), stream);
         return connection.await.map_err(|error| failure(&error));
     }
@@ -227,7 +213,11 @@ async fn multiplex(
 }
 
 /// The redis-rs client of a server. It does not connect yet.
-fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redis::Client> {
+fn open(
+    library: &RedisRs,
+    server: &Endpoint,
+    with_credentials: bool,
+) -> RedisResult<redis::Client> {
     // Send no extra commands that an ACL would have to allow.
     let mut settings = RedisConnectionInfo::default()
         .set_skip_set_lib_name()
@@ -243,10 +233,10 @@ fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redi
             settings = settings.set_password(password);
         }
     }
-    let info = match &server.library.template {
+    let info = match &library.template {
         // The address has the settings for TLS.
-        Some(template) if server.tls => (**template).clone(),
-        Some(template) => (**template).clone().set_addr(address(server)),
+        Some(template) if server.tls => template.clone(),
+        Some(template) => template.clone().set_addr(address(server)),
         None => address(server).into_connection_info()?,
     };
     let tcp = info.tcp_settings().clone().set_nodelay(true);
@@ -257,7 +247,7 @@ fn open(server: &Endpoint<Settings>, with_credentials: bool) -> RedisResult<redi
     redis::Client::open(info.set_redis_settings(settings).set_tcp_settings(tcp))
 }
 
-fn config(server: &Endpoint<Settings>) -> AsyncConnectionConfig {
+fn config(server: &Endpoint) -> AsyncConnectionConfig {
     let config = AsyncConnectionConfig::new()
         .set_connection_timeout(None)
         .set_response_timeout(Some(server.response_timeout));
@@ -284,7 +274,7 @@ impl AsyncDNSResolver for Resolved {
     }
 }
 
-fn address(server: &Endpoint<Settings>) -> ConnectionAddr {
+fn address(server: &Endpoint) -> ConnectionAddr {
     match &server.address {
         Address::Unix(path) => ConnectionAddr::Unix(path.clone()),
         Address::Tcp(host, port) => ConnectionAddr::Tcp(host.clone(), *port),

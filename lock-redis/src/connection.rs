@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures_util::future::{Either, FutureExt as _, select};
-use lock_redis_core::{Connection, Failure, FailureKind, Reply};
+use lock_redis_core::{Connection, Failure, FailureKind, Replies, Reply, async_trait};
 use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ErrorKind, RedisError, RedisResult, Value};
 use tokio::sync::watch;
@@ -54,6 +54,7 @@ impl Multiplexed {
     }
 }
 
+#[async_trait]
 impl Connection for Multiplexed {
     fn is_closed(&self) -> bool {
         let has_ended = |end: &watch::Receiver<()>| end.has_changed().is_err();
@@ -66,16 +67,7 @@ impl Connection for Multiplexed {
         to_result(self.reply_to(sent).await?)
     }
 
-    async fn send_all(
-        &self,
-        commands: &[Vec<&str>],
-    ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        // A pipeline costs several extra allocations.
-        if let [command] = commands {
-            let (mut connection, command) = (self.open()?, to_cmd(command));
-            let sent = pin!(connection.send_packed_command(&command));
-            return Ok(vec![to_result(self.reply_to(sent).await?)]);
-        }
+    async fn send_all(&self, commands: &[Vec<&str>]) -> Result<Replies, Failure> {
         let mut pipeline = redis::pipe();
         for command in commands {
             pipeline.add_command(to_cmd(command));

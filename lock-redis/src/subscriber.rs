@@ -5,14 +5,17 @@ use std::iter::once;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use futures_util::stream::{self, BoxStream, StreamExt};
+use futures_util::stream::{self, StreamExt};
 use lock_core::backend::kit::boxed;
-use lock_redis_core::{ChannelKind, Endpoint, Event, Failure, FailureKind, Subscriber};
+use lock_redis_core::{
+    ChannelKind, Confirmation, Endpoint, Event, Failure, FailureKind, Subscriber, Subscription,
+    async_trait,
+};
 use redis::aio::{MultiplexedConnection, PubSubSink};
 use redis::{AsyncConnectionConfig, PushInfo, PushKind, RedisResult, Value};
 use tokio::sync::{broadcast, watch};
 
-use crate::client::{Settings, connect_for_pubsub, connect_for_pushes};
+use crate::client::{RedisRs, connect_for_pubsub, connect_for_pushes};
 use crate::connection::failure;
 use crate::io_task::RunningIo;
 
@@ -39,17 +42,20 @@ type Unsubscribing = watch::Sender<VecDeque<String>>;
 
 impl RedisSubscriber {
     pub(crate) async fn over_resp2(
-        server: &Endpoint<Settings>,
-    ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
-        let connection = connect_for_pubsub(server).await.map_err(|failure| {
-            // redis-rs also returns this error if the server is full. The password is known to be
-            // correct.
-            if failure.kind() == FailureKind::Auth {
-                Failure::new(FailureKind::NotSent, "the server rejected the connection")
-            } else {
-                failure
-            }
-        });
+        library: &RedisRs,
+        server: &Endpoint,
+    ) -> Result<Subscription, Failure> {
+        let connection = connect_for_pubsub(library, server)
+            .await
+            .map_err(|failure| {
+                // redis-rs also returns this error if the server is full. The password is known to be
+                // correct.
+                if failure.kind() == FailureKind::Auth {
+                    Failure::new(FailureKind::NotSent, "the server rejected the connection")
+                } else {
+                    failure
+                }
+            });
         let (sink, messages) = connection?.split();
         let subscriber = Self {
             connection: Pushing::PubSub(sink),
@@ -66,14 +72,15 @@ impl RedisSubscriber {
             let text = String::from_utf8_lossy(message.get_payload_bytes());
             Event::Message(message.get_channel_name().to_owned(), text.into_owned())
         };
-        Ok((subscriber, messages.map(event).boxed()))
+        Ok((Box::new(subscriber), messages.map(event).boxed()))
     }
 
     pub(crate) async fn over_resp3(
-        server: &Endpoint<Settings>,
+        library: &RedisRs,
+        server: &Endpoint,
         config: AsyncConnectionConfig,
         channels: ChannelKind,
-    ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
+    ) -> Result<Subscription, Failure> {
         // `None` means that the connection is unusable.
         let (sender, events) = broadcast::channel::<Option<Event>>(MAX_EVENTS);
         let unsubscribing = Unsubscribing::default();
@@ -98,7 +105,7 @@ impl RedisSubscriber {
             };
             sender.send(event).map(drop)
         });
-        let (connection, _io) = connect_for_pushes(server, config).await?;
+        let (connection, _io) = connect_for_pushes(library, server, config).await?;
         let subscriber = Self {
             connection: Pushing::Multiplexed(connection, channels, unsubscribing),
             response_timeout: server.response_timeout,
@@ -109,18 +116,18 @@ impl RedisSubscriber {
             let event = events.recv().await.ok().flatten()?;
             Some((event, events))
         });
-        Ok((subscriber, events.boxed()))
+        Ok((Box::new(subscriber), events.boxed()))
     }
 
     /// Waits for the server's response, which may be a rejection.
     async fn answer<T>(
         &self,
         request: impl Future<Output = RedisResult<T>> + Send,
-    ) -> Result<Result<(), Failure>, Failure> {
+    ) -> Result<Confirmation, Failure> {
         match tokio::time::timeout(self.response_timeout, boxed(request)).await {
-            Ok(Ok(_)) => Ok(Ok(())),
+            Ok(Ok(_)) => Ok(Confirmation::Confirmed),
             Ok(Err(error)) => match failure(&error) {
-                refusal if refusal.is_server_error() => Ok(Err(refusal)),
+                refusal if refusal.is_server_error() => Ok(Confirmation::Rejected(refusal)),
                 failure => Err(failure),
             },
             Err(_) => Err(Failure::new(FailureKind::Timeout, "no response")),
@@ -133,7 +140,7 @@ impl RedisSubscriber {
         connection: &MultiplexedConnection,
         command: &str,
         channel: &str,
-    ) -> Result<Result<(), Failure>, Failure> {
+    ) -> Result<Confirmation, Failure> {
         let mut cmd = redis::cmd(command);
         cmd.arg(channel);
         let sent = async { cmd.query_async::<Value>(&mut connection.clone()).await };
@@ -141,13 +148,14 @@ impl RedisSubscriber {
     }
 }
 
+#[async_trait]
 impl Subscriber for RedisSubscriber {
-    async fn subscribe(&self, channels: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
+    async fn subscribe(&self, channels: &[String]) -> Result<Vec<Confirmation>, Failure> {
         match &self.connection {
             Pushing::PubSub(sink) => {
                 let together = self.answer(sink.clone().subscribe(channels)).await?;
-                if together.is_ok() {
-                    return Ok(channels.iter().map(|_| Ok(())).collect());
+                if matches!(together, Confirmation::Confirmed) {
+                    return Ok(vec![Confirmation::Confirmed; channels.len()]);
                 }
                 // A rejection is for one channel, but the server does not say which.
                 let mut results = Vec::with_capacity(channels.len());
@@ -171,11 +179,11 @@ impl Subscriber for RedisSubscriber {
         }
     }
 
-    async fn unsubscribe(&self, channels: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
+    async fn unsubscribe(&self, channels: &[String]) -> Result<Vec<Confirmation>, Failure> {
         match &self.connection {
             Pushing::PubSub(sink) => {
-                let result = self.answer(sink.clone().unsubscribe(channels)).await?;
-                Ok(channels.iter().map(|_| result.clone()).collect())
+                let confirmation = self.answer(sink.clone().unsubscribe(channels)).await?;
+                Ok(vec![confirmation; channels.len()])
             }
             Pushing::Multiplexed(connection, ChannelKind::Plain, _) => {
                 let sent = channels
@@ -185,13 +193,15 @@ impl Subscriber for RedisSubscriber {
             }
             Pushing::Multiplexed(connection, ChannelKind::Sharded, unsubscribing) => {
                 let confirmed = unsubscribe_sharded(connection.clone(), unsubscribing, channels);
-                self.answer(confirmed).await??;
-                Ok(channels.iter().map(|_| Ok(())).collect())
+                match self.answer(confirmed).await? {
+                    Confirmation::Rejected(failure) => Err(failure),
+                    confirmed => Ok(vec![confirmed; channels.len()]),
+                }
             }
         }
     }
 
-    async fn ping(&self) -> Result<Result<(), Failure>, Failure> {
+    async fn ping(&self) -> Result<Confirmation, Failure> {
         match &self.connection {
             Pushing::PubSub(sink) => {
                 let mut sink = sink.clone();

@@ -9,7 +9,7 @@ use lock_redis_core::{Address, Endpoint, Failure, FailureKind};
 use lock_tls::Connector;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-use crate::client::{Settings, socket};
+use crate::client::{RedisRs, socket};
 use crate::connection::failure;
 
 /// The certificates for [`with_certificates`](crate::RedisBackendBuilder::with_certificates).
@@ -36,17 +36,26 @@ impl fmt::Debug for ClientTlsConfig {
     }
 }
 
+impl RedisRs {
+    pub(crate) const fn with_certificates(certificates: TlsCertificates) -> Self {
+        Self {
+            certificates: Some(certificates),
+            template: None,
+        }
+    }
+}
+
 /// Opens an encrypted connection. Returns `None` without TLS, and for the application's client,
 /// whose TLS settings only redis-rs can read.
 pub(crate) async fn connect(
-    server: &Endpoint<Settings>,
+    library: &RedisRs,
+    server: &Endpoint,
 ) -> Result<Option<impl AsyncRead + AsyncWrite + Unpin + Send + use<>>, Failure> {
-    let (true, Address::Tcp(host, port), None) =
-        (server.tls, &server.address, &server.library.template)
+    let (true, Address::Tcp(host, port), None) = (server.tls, &server.address, &library.template)
     else {
         return Ok(None);
     };
-    let connector = connector(server)?;
+    let connector = connector(library, server)?;
     let name = server.host_name.as_ref().unwrap_or(host);
     let socket = socket(host, *port).await?;
     let stream = connector.wrap(name, socket).await;
@@ -56,8 +65,8 @@ pub(crate) async fn connect(
 }
 
 /// Uses the builder's certificates, or else those of the URL or the system.
-fn connector(server: &Endpoint<Settings>) -> Result<Connector, Failure> {
-    let config = match server.library.certificates.clone() {
+fn connector(library: &RedisRs, server: &Endpoint) -> Result<Connector, Failure> {
+    let config = match library.certificates.clone() {
         Some(certificates) => lock_tls::Settings {
             authorities: certificates.root_cert,
             identity: certificates

@@ -7,9 +7,9 @@ use crate::errors::failure::{Failure, FailureKind};
 
 /// Connects to a server with `connect`. If its host has several addresses, the first one that
 /// responds decides the result, even if it rejects the client.
-pub(crate) async fn connect_to_any<S: Clone, T, F>(
-    server: &Endpoint<S>,
-    connect: impl Fn(Endpoint<S>) -> F,
+pub(crate) async fn connect_to_any<T, F>(
+    server: &Endpoint,
+    connect: impl Fn(Endpoint) -> F,
 ) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,

@@ -7,7 +7,6 @@ use tokio::net::TcpStream;
 
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::connect::server_url::TlsFile;
-use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
 /// The TLS alerts with which a server rejects the certificate that the client has sent.
@@ -29,7 +28,7 @@ const REMEDIES: Remedies = Remedies {
 const OVERRIDDEN: &str = " (`cacert` has no effect with `with_certificates` or the application's \
     own client, whose TLS settings apply instead)";
 
-impl<S> Endpoint<S> {
+impl Endpoint {
     /// Reads the certificate files in the URL. Each connection reads them again, because
     /// certificates are renewed.
     ///
@@ -69,15 +68,15 @@ fn unusable(problem: &str) -> Failure {
 
 /// Connects to the resolved address of `server` with `open`, unless a file of the URL is unusable.
 /// Adds to a failure what is wrong with the certificates.
-pub(super) async fn open_with_files<C: Client, T, F>(
-    server: Endpoint<C::Settings>,
-    open: impl Fn(Endpoint<C::Settings>) -> F,
+pub(super) async fn open_with_files<T, F>(
+    server: Endpoint,
+    open: impl Fn(Endpoint) -> F,
 ) -> Result<T, Failure>
 where
     F: Future<Output = Result<T, Failure>>,
 {
     let opening = Box::pin(open(server.clone()));
-    if server.tls_files.is_none() || C::has_certificates(&server.library) {
+    if server.tls_files.is_none() || server.client.has_certificates() {
         let opened = opening.await;
         return opened.map_err(|failure| {
             rejection(failure.text(), "").unwrap_or_else(|| with_remedy(failure, OVERRIDDEN))
@@ -139,7 +138,7 @@ fn may_hide_alert(failure: &Failure) -> bool {
 }
 
 /// Repeats the handshake without sending a command, and returns the error that ends the connection.
-async fn read_alert<S>(server: &Endpoint<S>, files: &UrlFiles) -> Option<String> {
+async fn read_alert(server: &Endpoint, files: &UrlFiles) -> Option<String> {
     let Address::Tcp(host, port) = &server.address else {
         return None;
     };

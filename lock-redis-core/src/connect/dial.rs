@@ -2,54 +2,52 @@
 
 use std::borrow::Cow;
 
-use futures_util::stream::BoxStream;
+use futures_util::future::BoxFuture;
 use lock_core::backend::kit::boxed;
 
 use crate::connect::addresses::connect_to_any;
 use crate::connect::endpoint::Endpoint;
-use crate::driver::{ChannelKind, Client, Event};
+use crate::driver::{ChannelKind, Connection, Subscription};
 use crate::errors::failure::Failure;
 
-/// A connection for subscriptions, and the stream of its events.
-pub(crate) type Subscription<C> = (<C as Client>::Subscriber, BoxStream<'static, Event>);
-
 /// A connection for commands, and the endpoint that was reached.
-pub(crate) type Connected<C> = (<C as Client>::Connection, Endpoint<<C as Client>::Settings>);
+pub(crate) type Connected = (Box<dyn Connection>, Endpoint);
 
-pub(crate) async fn connect<C: Client>(
-    endpoint: &Endpoint<C::Settings>,
-) -> Result<Connected<C>, Failure> {
-    let open = |server: Endpoint<_>| boxed(async move { C::connect(&server).await });
-    boxed(open_verified::<C, _, _>(endpoint, open)).await
+/// Makes the client library open a connection to one resolved address.
+type Open<'a, T> = &'a (dyn Fn(Endpoint) -> BoxFuture<'static, Result<T, Failure>> + Sync);
+
+pub(crate) async fn connect(endpoint: &Endpoint) -> Result<Connected, Failure> {
+    let open: Open<'_, _> = &|server| Box::pin(async move { server.client.connect(&server).await });
+    boxed(open_verified(endpoint, open)).await
 }
 
-pub(crate) async fn subscriber<C: Client>(
-    endpoint: &Endpoint<C::Settings>,
+pub(crate) async fn subscriber(
+    endpoint: &Endpoint,
     channels: ChannelKind,
-) -> Result<Subscription<C>, Failure> {
-    let open = |server: Endpoint<_>| boxed(async move { C::subscriber(&server, channels).await });
-    let (subscription, _) = boxed(open_verified::<C, _, _>(endpoint, open)).await?;
+) -> Result<Subscription, Failure> {
+    let open: Open<'_, _> =
+        &|server| Box::pin(async move { server.client.subscriber(&server, channels).await });
+    let (subscription, _) = boxed(open_verified(endpoint, open)).await?;
     Ok(subscription)
 }
 
 /// Like [`open_any`]. If the certificate of an announced server does not include its IP address, it
 /// is verified against the host names in the URL. Many deployments have one certificate for all
 /// servers.
-async fn open_verified<C: Client, T, F>(
-    endpoint: &Endpoint<C::Settings>,
-    open: impl Fn(Endpoint<C::Settings>) -> F,
-) -> Result<(T, Endpoint<C::Settings>), Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
+async fn open_verified<T>(
+    endpoint: &Endpoint,
+    open: Open<'_, T>,
+) -> Result<(T, Endpoint), Failure> {
     let mut names = endpoint.certificate_names.iter();
     let mut server = Cow::Borrowed(endpoint);
     loop {
-        let failure = match open_any::<C, _, _>(&server, &open).await {
+        let failure = match open_any(&server, open).await {
             Err(failure) if failure.is_name_mismatch() => failure,
             opened => return opened,
         };
-        if endpoint.address.host_name().is_some() || !C::can_verify_other_name(endpoint) {
+        if endpoint.address.host_name().is_some()
+            || !endpoint.client.can_verify_other_name(endpoint)
+        {
             return Err(failure);
         }
         let name = names.next().ok_or(failure)?;
@@ -60,15 +58,8 @@ where
 /// Opens a connection to the first address of the server that responds. Falls back to RESP2 if the
 /// server rejects RESP3, or closes the connection as some proxies do. Also returns the address and
 /// the protocol that were used.
-async fn open_any<C: Client, T, F>(
-    endpoint: &Endpoint<C::Settings>,
-    open: impl Fn(Endpoint<C::Settings>) -> F,
-) -> Result<(T, Endpoint<C::Settings>), Failure>
-where
-    F: Future<Output = Result<T, Failure>>,
-{
-    let open = &open;
-    let open_one = move |server: Endpoint<C::Settings>| async move {
+async fn open_any<T>(endpoint: &Endpoint, open: Open<'_, T>) -> Result<(T, Endpoint), Failure> {
+    let open_one = move |server: Endpoint| async move {
         match open(server.clone()).await {
             // Retry at the same address, because another DNS lookup may exceed the connect timeout.
             Err(failure) if server.may_fall_back && failure.may_speak_resp2() => {
@@ -80,9 +71,7 @@ where
         }
     };
     #[cfg(feature = "tls")]
-    let open_one = move |server: Endpoint<C::Settings>| {
-        super::certificates::open_with_files::<C, _, _>(server, open_one)
-    };
+    let open_one = move |server: Endpoint| super::certificates::open_with_files(server, open_one);
     let opened = connect_to_any(endpoint, open_one).await.map_err(|failure| {
         if !endpoint.tls && failure.may_need_tls() {
             failure.with_advice(endpoint.scheme_advice())

@@ -13,17 +13,18 @@ use lock_core::backend::kit::{
 use lock_core::backend::plaintext_password::is_local;
 
 use crate::connect::server_url::TlsFiles;
+use crate::connect::settings::Settings;
+use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
 /// The advice in a warning about a password that is sent without encryption.
 pub(crate) const ENCRYPTION: &str = "use a rediss:// URL";
 
-/// One server, and how to connect to it. `S` holds the client library's own settings, such as
-/// certificates.
+/// One server, and how to connect to it.
 ///
 /// It contains a password, so `Debug` prints only the address.
 #[derive(Clone)]
-pub struct Endpoint<S> {
+pub struct Endpoint {
     /// The address of the server.
     pub address: Address,
     /// The host name that resolved to `address`. The server's certificate is verified against it.
@@ -66,10 +67,10 @@ pub struct Endpoint<S> {
     pub connection_wait: Duration,
     /// How long a reply may take.
     pub response_timeout: Duration,
-    /// See [`DEFAULT_PROBE_TIMEOUT`](crate::DEFAULT_PROBE_TIMEOUT).
+    /// How long the reply of a sentinel may take.
     pub probe_timeout: Duration,
-    /// The client library's own settings.
-    pub library: S,
+    /// The client library, with its own settings.
+    pub client: Arc<dyn Client>,
 }
 
 /// The address of a server.
@@ -110,13 +111,41 @@ impl fmt::Display for Address {
     }
 }
 
-impl<S> fmt::Debug for Endpoint<S> {
+impl fmt::Debug for Endpoint {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Endpoint({})", self.address)
     }
 }
 
-impl<S: Clone> Endpoint<S> {
+impl Endpoint {
+    /// Creates an endpoint for database 0 over RESP3, without TLS and without a password.
+    #[must_use]
+    pub fn new(address: Address, settings: &Settings) -> Self {
+        Self {
+            address,
+            host_name: None,
+            certificate_names: Vec::new(),
+            resolver: settings.resolver.clone(),
+            username: None,
+            password: None,
+            credentials: settings.credentials.clone(),
+            database: 0,
+            protocol: Protocol::Resp3,
+            may_fall_back: false,
+            allow_eviction: false,
+            recovery_pause: None,
+            tls: false,
+            tls_files: None,
+            connect_timeout: settings.connect_timeout,
+            login_timeout: settings.login_timeout(),
+            login_pauses: LoginPauses::default(),
+            connection_wait: settings.connection_wait,
+            response_timeout: settings.response_timeout,
+            probe_timeout: settings.probe_timeout,
+            client: Arc::clone(&settings.client),
+        }
+    }
+
     /// The same settings for another server.
     pub(crate) fn at(&self, address: Address) -> Self {
         Self {

@@ -7,7 +7,6 @@ use lock_core::backend::force::{ForceCondition, ForceOutcome, Forced, ForcedHold
 use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, LockKey, Ownership};
 use lock_core::fencing::FencingToken;
 
-use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
 use crate::locks::script_reply::ScriptReply;
@@ -17,9 +16,9 @@ use crate::reply::Reply;
 const CHECK_THE_KEY: &str = "check the key and its prefix, or call `force_release_if` with \
     `deletes_data` to delete the value";
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).
-    pub async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+    pub(super) async fn force(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
         let (reply, fence) = self.run_force(&scripts::FORCE, key, &[]).await?;
         Ok(parse_holder(&reply, &fence)?.map(|mut holder| {
             let fencing = holder.fencing.take();
@@ -28,7 +27,7 @@ impl<C: Client> Backend<C> {
     }
 
     /// See [`ForceRelease::force_release_if`](lock_core::ForceRelease::force_release_if).
-    pub async fn force_release_if(
+    pub(super) async fn force_if(
         &self,
         key: &LockKey,
         condition: &ForceCondition,

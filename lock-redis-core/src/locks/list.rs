@@ -21,7 +21,6 @@ use lock_core::Holder;
 use lock_core::backend::kit::{JobKeys, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
@@ -48,9 +47,9 @@ const SHARED_MARK: &str = "#fencelock";
 /// How many separators in a key are tried as the end of its prefix.
 const MAX_SEPARATORS: usize = 8;
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`ForceRelease::list`](lock_core::ForceRelease::list).
-    pub async fn list(
+    pub(super) async fn find_locks(
         &self,
         prefix: &str,
         at_most: usize,
@@ -70,7 +69,7 @@ impl<C: Client> Backend<C> {
     }
 
     /// See [`ForceRelease::list_jobs`](lock_core::ForceRelease::list_jobs).
-    pub async fn list_jobs(
+    pub(super) async fn find_jobs(
         &self,
         prefix: &str,
         at_most: usize,

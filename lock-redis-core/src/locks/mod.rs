@@ -72,5 +72,7 @@ pub(crate) mod keys;
 pub(crate) mod list;
 pub(crate) mod native;
 pub(crate) mod replicas;
+#[cfg(test)]
+mod resend_tests;
 pub(crate) mod script_reply;
 pub(crate) mod scripts;

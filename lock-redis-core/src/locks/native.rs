@@ -19,7 +19,6 @@ use lock_core::backend::{
 };
 use tokio::runtime::Handle;
 
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::arguments::milliseconds;
@@ -42,8 +41,8 @@ const MAX_PROBE_WAIT: Duration = Duration::from_secs(1);
 const UNKNOWN: u8 = u8::MAX;
 
 /// Sends native commands.
-pub(crate) struct Native<C: Client> {
-    deployment: Arc<Deployment<C>>,
+pub(crate) struct Native {
+    deployment: Arc<Deployment>,
     /// Which of [`DELETE_COMMANDS`] the server has.
     delete: AtomicU8,
     /// Whether the user has all permissions that wake-ups need.
@@ -77,8 +76,8 @@ struct Entry {
     holder: Holder,
 }
 
-impl<C: Client> Native<C> {
-    pub(crate) const fn new(deployment: Arc<Deployment<C>>) -> Self {
+impl Native {
+    pub(crate) const fn new(deployment: Arc<Deployment>) -> Self {
         Self {
             deployment,
             delete: AtomicU8::new(UNKNOWN),

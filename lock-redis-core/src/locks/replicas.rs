@@ -19,7 +19,6 @@ use tokio::runtime::Id;
 
 use self::wait_batcher::{Replies, Request, WaitBatcher};
 use crate::connect::endpoint::Address;
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::ScriptReply;
@@ -27,11 +26,11 @@ use crate::reply::Reply;
 use crate::topology::{Deployment, slot};
 
 /// How many replicas must acknowledge a grant, and the dedicated connections for waiting.
-pub(crate) struct Replicas<C: Client> {
+pub(crate) struct Replicas {
     min: u16,
-    deployment: Arc<Deployment<C>>,
+    deployment: Arc<Deployment>,
     /// The batchers in which grants are waiting.
-    batchers: Mutex<Vec<(ConnectionId, Weak<WaitBatcher<C>>)>>,
+    batchers: Mutex<Vec<(ConnectionId, Weak<WaitBatcher>)>>,
 }
 
 /// A runtime, and the node in a cluster. Each such pair has its own connection.
@@ -44,9 +43,9 @@ pub(crate) struct Granted {
     pub(crate) owner: Owner,
 }
 
-impl<C: Client> Replicas<C> {
+impl Replicas {
     /// `deployment` has connections of its own.
-    pub(crate) fn new(min: u16, deployment: Deployment<C>) -> Self {
+    pub(crate) fn new(min: u16, deployment: Deployment) -> Self {
         Self {
             min,
             deployment: Arc::new(deployment),
@@ -90,7 +89,7 @@ impl<C: Client> Replicas<C> {
     }
 
     /// The batcher of the current runtime to the server that has `key`.
-    async fn batcher(&self, key: &str) -> Result<Arc<WaitBatcher<C>>, BackendError> {
+    async fn batcher(&self, key: &str) -> Result<Arc<WaitBatcher>, BackendError> {
         let node = self.deployment.node_of(key).await?;
         let id = (current_runtime()?.id(), node);
         let mut batchers = lock(&self.batchers);

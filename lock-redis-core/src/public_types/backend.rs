@@ -4,7 +4,7 @@
 #[doc(hidden)]
 #[macro_export]
 macro_rules! public_backend {
-    ($client:ty, $crate_name:literal, $Backend:ident, $Builder:ident) => {
+    ($crate_name:literal, $Backend:ident, $Builder:ident) => {
         /// A lock backend for Redis or Valkey: a single server, a primary behind Sentinel, or a
         /// cluster.
         ///
@@ -80,7 +80,7 @@ macro_rules! public_backend {
         /// cannot tell such holders apart. This applies when you inspect a single server of a
         /// quorum, and to another library whose lock value is a version 4 UUID in 32 hex digits.
         #[derive(Clone)]
-        pub struct $Backend($crate::Backend<$client>);
+        pub struct $Backend($crate::Backend);
 
         impl $Backend {
             /// Connects to the servers in `url`.
@@ -179,7 +179,7 @@ macro_rules! public_backend {
             /// ```
             pub fn builder(url: impl AsRef<str>) -> $Builder {
                 let url = url.as_ref().to_owned();
-                $Builder($crate::Builder::new($crate::Servers::Server(url)))
+                $Builder::new($crate::Servers::Server(url))
             }
 
             /// Returns a builder for the primary of a Sentinel deployment. `sentinels` are the URLs
@@ -228,8 +228,7 @@ macro_rules! public_backend {
                 primary: impl Into<String>,
             ) -> $Builder {
                 let sentinels = sentinels.into_iter().map(Into::into).collect();
-                let servers = $crate::Servers::Sentinel(sentinels, primary.into());
-                $Builder($crate::Builder::new(servers))
+                $Builder::new($crate::Servers::Sentinel(sentinels, primary.into()))
             }
 
             /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
@@ -252,7 +251,7 @@ macro_rules! public_backend {
             #[cfg(feature = "cluster")]
             pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> $Builder {
                 let nodes = nodes.into_iter().map(Into::into).collect();
-                $Builder($crate::Builder::new($crate::Servers::Cluster(nodes)))
+                $Builder::new($crate::Servers::Cluster(nodes))
             }
 
             /// Disables wake-ups: this backend neither publishes them nor subscribes to them. Its
@@ -356,14 +355,7 @@ macro_rules! public_backend {
             pub async fn may_evict(
                 &self,
             ) -> Result<Option<bool>, ::lock_core::backend::BackendError> {
-                self.may_evict_boxed().await
-            }
-
-            /// Keeps the code for requests out of the caller's crate.
-            fn may_evict_boxed(
-                &self,
-            ) -> $crate::Boxed<'_, Result<Option<bool>, ::lock_core::backend::BackendError>> {
-                $crate::boxed(self.0.may_evict())
+                self.0.may_evict().await
             }
         }
 

@@ -59,9 +59,14 @@ macro_rules! public_builder {
         /// when they are needed.
         #[derive(Clone)]
         #[must_use = "call connect"]
-        pub struct $Builder($crate::Builder<$client>);
+        pub struct $Builder($crate::Builder);
 
         impl $Builder {
+            fn new(servers: $crate::Servers) -> Self {
+                let client = ::std::sync::Arc::new(<$client>::default());
+                Self($crate::Builder::new(servers, client))
+            }
+
             /// Sets how long opening a connection may take, and how long a request waits for a
             /// connection. With Sentinel this includes finding the primary, for which the sentinels
             /// get half of the time.
@@ -102,7 +107,8 @@ macro_rules! public_builder {
             /// Default: the system's CAs, and the URL's `cacert`, `cert` and `key`.
             #[cfg(feature = "tls")]
             pub fn with_certificates(mut self, certificates: $Certificates) -> Self {
-                self.0.settings.library.certificates = Some(certificates);
+                let client = <$client>::with_certificates(certificates);
+                self.0.settings.client = ::std::sync::Arc::new(client);
                 self
             }
 
@@ -229,14 +235,7 @@ macro_rules! public_builder {
             ///
             /// Dropping the future leaves nothing behind.
             pub async fn connect(self) -> Result<$Backend, ::lock_core::backend::BackendError> {
-                self.connect_boxed().await
-            }
-
-            /// Keeps the code for connecting out of the caller's crate.
-            fn connect_boxed(
-                self,
-            ) -> $crate::Boxed<'static, Result<$Backend, ::lock_core::backend::BackendError>> {
-                $crate::boxed(async { self.0.connect().await.map($Backend) })
+                self.0.connect().await.map($Backend)
             }
 
             /// Returns a backend that connects on first use, so that an application can start

@@ -22,7 +22,6 @@ use super::server::Server;
 use super::slots::{self, Redirection, SlotMap};
 use super::{Dispatch, no_owner};
 use crate::connect::endpoint::{Address, Endpoint};
-use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy, unless_all_failed};
 use crate::errors::no_connection_within;
 use crate::reply::Reply;
@@ -38,27 +37,27 @@ const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_REPEAT_TIMEOUT: Duration = Duration::from_millis(20);
 
 /// What all runtimes share about a cluster.
-pub(super) struct ClusterInfo<C: Client> {
+pub(super) struct ClusterInfo {
     /// The nodes that the application configured.
     pub(super) seeds: Vec<Address>,
     /// How to connect to each node.
-    pub(super) template: Endpoint<C::Settings>,
+    pub(super) template: Endpoint,
     /// Shared, so that each runtime learns from the others where a slot is.
     pub(super) slots: Mutex<SlotMap>,
 }
 
 /// The connections of one runtime to the nodes of a cluster.
-pub(crate) struct Cluster<C: Client> {
+pub(crate) struct Cluster {
     /// For a task that reads the slot map.
     this: Weak<Self>,
-    info: Arc<ClusterInfo<C>>,
-    state: Mutex<State<C>>,
+    info: Arc<ClusterInfo>,
+    state: Mutex<State>,
     /// Held while the slot map is read for a request. Other requests wait for the same result.
     discovering: tokio::sync::Mutex<()>,
 }
 
-struct State<C: Client> {
-    nodes: HashMap<Address, Arc<Node<C>>>,
+struct State {
+    nodes: HashMap<Address, Arc<Node>>,
     refreshed: Option<Moment>,
     /// Why the last request could not read the slot map. Requests that arrive within
     /// [`MIN_REFRESH_INTERVAL`] report this too.
@@ -72,8 +71,8 @@ struct Sent<'a, 'b> {
     round: usize,
 }
 
-impl<C: Client> Cluster<C> {
-    pub(super) fn new(info: Arc<ClusterInfo<C>>) -> Arc<Self> {
+impl Cluster {
+    pub(super) fn new(info: Arc<ClusterInfo>) -> Arc<Self> {
         Arc::new_cyclic(|this| Self {
             this: Weak::clone(this),
             info,
@@ -87,7 +86,7 @@ impl<C: Client> Cluster<C> {
     }
 
     /// How to connect to the node at `address`.
-    fn endpoint(&self, address: &Address) -> Endpoint<C::Settings> {
+    fn endpoint(&self, address: &Address) -> Endpoint {
         self.info.template.at(address.clone())
     }
 
@@ -244,7 +243,7 @@ impl<C: Client> Cluster<C> {
         commands: &[&[&str]],
         attempting: Option<Attempting<'_>>,
         redirection: Option<Redirection>,
-    ) -> Result<(Arc<Node<C>>, Vec<Result<Reply, Failure>>), Failure> {
+    ) -> Result<(Arc<Node>, Vec<Result<Reply, Failure>>), Failure> {
         let (node, asking) = self.follow(slot, redirection).await?;
         let attempting = self.with_marker(attempting, &node, asking).await?;
         let pending = PendingNode::new(&node);
@@ -266,7 +265,7 @@ impl<C: Client> Cluster<C> {
         &self,
         slot: u16,
         redirection: Option<Redirection>,
-    ) -> Result<(Arc<Node<C>>, bool), Failure> {
+    ) -> Result<(Arc<Node>, bool), Failure> {
         Ok(match redirection {
             Some(redirection) => (self.node(&redirection.to), redirection.asking),
             None => (self.node(&self.owner(slot).await?), false),
@@ -278,7 +277,7 @@ impl<C: Client> Cluster<C> {
     pub(super) async fn owner(&self, slot: u16) -> Result<Address, Failure> {
         let known = || {
             let owner = self.slots().owner(slot)?.clone();
-            let is_suspect = |node: &Arc<Node<C>>| node.suspect.load(Ordering::Relaxed);
+            let is_suspect = |node: &Arc<Node>| node.suspect.load(Ordering::Relaxed);
             let suspect = self.state().nodes.get(&owner).is_some_and(is_suspect);
             Some((owner, suspect))
         };
@@ -312,7 +311,7 @@ impl<C: Client> Cluster<C> {
 
     /// Returns the redirection in a reply of the node `from`, if there is one. A permanent
     /// redirection updates the slot map.
-    fn read_redirection(&self, failure: &Failure, from: &Node<C>) -> Option<Redirection> {
+    fn read_redirection(&self, failure: &Failure, from: &Node) -> Option<Redirection> {
         let redirection = slots::parse_redirection(failure, &from.address)?;
         self.remember(&redirection);
         if !redirection.asking {
@@ -330,7 +329,7 @@ impl<C: Client> Cluster<C> {
         }
     }
 
-    fn node(&self, address: &Address) -> Arc<Node<C>> {
+    fn node(&self, address: &Address) -> Arc<Node> {
         let mut state = self.state();
         let node = state.nodes.entry(address.clone()).or_insert_with(|| {
             let server = Server::Endpoint(Box::new(self.endpoint(address)));
@@ -346,14 +345,14 @@ impl<C: Client> Cluster<C> {
     }
 
     /// The connections to the nodes that have slots.
-    pub(super) fn primaries(&self) -> Vec<Arc<ManagedConnection<C>>> {
+    pub(super) fn primaries(&self) -> Vec<Arc<ManagedConnection>> {
         let owners = self.slots().owners();
         let nodes = owners.iter().map(|address| self.node(address));
         nodes.map(|node| Arc::clone(&node.connection)).collect()
     }
 
     /// The connection to the node that has `slot`, according to the slot map.
-    pub(super) fn primary_of(&self, slot: u16) -> Option<Arc<ManagedConnection<C>>> {
+    pub(super) fn primary_of(&self, slot: u16) -> Option<Arc<ManagedConnection>> {
         let owner = self.slots().owner(slot)?.clone();
         Some(Arc::clone(&self.node(&owner).connection))
     }
@@ -362,16 +361,16 @@ impl<C: Client> Cluster<C> {
         lock(&self.info.slots)
     }
 
-    fn state(&self) -> MutexGuard<'_, State<C>> {
+    fn state(&self) -> MutexGuard<'_, State> {
         lock(&self.state)
     }
 }
 
 /// Sends each command directly after an `ASKING` of its own, which allows only the command that
 /// follows it.
-async fn send_asking<C: Client>(
-    node: &Node<C>,
-    open: &Arc<OpenConnection<C>>,
+async fn send_asking(
+    node: &Node,
+    open: &Arc<OpenConnection>,
     commands: &[&[&str]],
     attempting: Option<Attempting<'_>>,
 ) -> Result<Vec<Result<Reply, Failure>>, Failure> {

@@ -22,7 +22,7 @@ use self::inspection::Inspection;
 use self::pending::PendingReply;
 pub(crate) use self::probe::facts_command;
 use crate::connect::endpoint::{Address, Protocol};
-use crate::driver::{Client, Connection as _};
+use crate::driver::Connection;
 use crate::errors::failure::{Failure, FailureKind, after_earlier_copy};
 use crate::errors::reports_demotion;
 use crate::reply::Reply;
@@ -37,13 +37,13 @@ use crate::topology::server::Server;
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// The connection of one runtime to one server.
-pub(crate) struct ManagedConnection<C: Client>(Reconnecting<Server<C>>);
+pub(crate) struct ManagedConnection(Reconnecting<Server>);
 
-pub(crate) type OpenConnection<C> = Open<Session<C>>;
+pub(crate) type OpenConnection = Open<Session>;
 
 /// A connection of the client library, and what is known about it.
-pub(crate) struct Session<C: Client> {
-    connection: C::Connection,
+pub(crate) struct Session {
+    connection: Box<dyn Connection>,
     protocol: Protocol,
     /// The resolved address. `None` with TLS, where the host name can select the server.
     peer: Option<Address>,
@@ -61,7 +61,7 @@ pub(crate) struct Session<C: Client> {
     inspection: Inspection,
 }
 
-impl<C: Client> Session<C> {
+impl Session {
     /// Records that a request is being sent. Returns whether there was no reply since a long idle
     /// period: if the connection was closed during that period, all concurrent requests are
     /// affected.
@@ -97,10 +97,10 @@ impl<C: Client> Session<C> {
     }
 }
 
-impl<C: Client> Connect for Server<C> {
-    type Connection = Session<C>;
+impl Connect for Server {
+    type Connection = Session;
 
-    async fn connect(&self) -> Result<Session<C>, BackendError> {
+    async fn connect(&self) -> Result<Session, BackendError> {
         let ((connection, server), switch) = Self::connect(self).await?;
         Ok(Session {
             connection,
@@ -116,7 +116,7 @@ impl<C: Client> Connect for Server<C> {
         })
     }
 
-    fn is_usable(&self, session: &Session<C>) -> bool {
+    fn is_usable(&self, session: &Session) -> bool {
         !session.has_switched()
     }
 
@@ -128,12 +128,12 @@ impl<C: Client> Connect for Server<C> {
     }
 }
 
-impl<C: Client> ManagedConnection<C> {
-    pub(crate) fn new(server: Server<C>) -> Arc<Self> {
+impl ManagedConnection {
+    pub(crate) fn new(server: Server) -> Arc<Self> {
         Arc::new(Self(Reconnecting::new(server)))
     }
 
-    pub(crate) fn server(&self) -> &Server<C> {
+    pub(crate) fn server(&self) -> &Server {
         self.0.connector()
     }
 
@@ -173,12 +173,12 @@ impl<C: Client> ManagedConnection<C> {
     }
 
     /// The open connection, or a new one. If this fails, nothing was sent.
-    pub(crate) async fn open(&self) -> Result<Arc<OpenConnection<C>>, BackendError> {
+    pub(crate) async fn open(&self) -> Result<Arc<OpenConnection>, BackendError> {
         self.0.get().await
     }
 
     /// The open connection, if there is one.
-    pub(super) fn current(&self) -> Option<Arc<OpenConnection<C>>> {
+    pub(super) fn current(&self) -> Option<Arc<OpenConnection>> {
         self.0.current()
     }
 
@@ -186,7 +186,7 @@ impl<C: Client> ManagedConnection<C> {
     /// server has replied. After that, a missing reply does not count against this connection.
     pub(crate) async fn send_optional(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         command: &[&str],
         is_answered: &AtomicBool,
     ) -> Result<Reply, Failure> {
@@ -201,7 +201,7 @@ impl<C: Client> ManagedConnection<C> {
     /// replaced.
     pub(crate) async fn send_script(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         command: &[&str],
         attempting: Option<Attempting<'_>>,
     ) -> Result<Reply, Failure> {
@@ -253,9 +253,9 @@ impl<C: Client> ManagedConnection<C> {
     /// a request for `key` that cannot be retried.
     async fn tested(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         key: &str,
-    ) -> Result<Arc<OpenConnection<C>>, Failure> {
+    ) -> Result<Arc<OpenConnection>, Failure> {
         let pending = PendingReply::new(self, open, None);
         // Every user has the permission for this command, unlike `PING`.
         let command = ["TYPE", key];
@@ -267,7 +267,7 @@ impl<C: Client> ManagedConnection<C> {
     /// Sends commands over `open` as a pipeline.
     pub(crate) async fn send_all(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         commands: &[Vec<&str>],
         attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
@@ -291,7 +291,7 @@ impl<C: Client> ManagedConnection<C> {
 
     async fn send_all_once(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         commands: &[Vec<&str>],
         attempting: Option<Attempting<'_>>,
     ) -> Result<Vec<Result<Reply, Failure>>, Failure> {

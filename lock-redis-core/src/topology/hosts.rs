@@ -7,15 +7,14 @@ use lock_core::backend::force::Finding;
 
 use super::cluster::{Cluster, ClusterInfo};
 use super::{Deployment, Server, Topology};
-use crate::driver::Client;
 
-impl<C: Client> Deployment<C> {
+impl Deployment {
     pub(crate) async fn diagnose_hosts(&self) -> Vec<Finding> {
         Finding::of_hosts(match &self.topology {
             Topology::Server(Server::Sentinels(sentinels)) => sentinels.ask_each().await,
             Topology::Cluster(info) if info.seeds.len() > 1 => {
                 let asked = info.seeds.iter().map(|seed| async {
-                    let cluster = Cluster::<C>::new(Arc::new(ClusterInfo {
+                    let cluster = Cluster::new(Arc::new(ClusterInfo {
                         seeds: vec![seed.clone()],
                         template: info.template.clone(),
                         slots: Mutex::default(),

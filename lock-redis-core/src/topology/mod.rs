@@ -25,9 +25,8 @@ use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{PerRuntime, boxed};
 use lock_core::backend::plaintext_password;
 
-use crate::connect::dial::Subscription;
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
-use crate::driver::{ChannelKind, Client, Subscriber as _};
+use crate::driver::{ChannelKind, Subscription};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{request_failed, request_to_single_server_failed};
 use crate::reply::Reply;
@@ -42,24 +41,24 @@ use slots::parse_redirection;
 pub(crate) use slots::slot;
 
 /// The servers that a backend connects to, with separate connections for each tokio runtime.
-pub struct Deployment<C: Client> {
-    topology: Topology<C>,
+pub struct Deployment {
+    topology: Topology,
     /// Servers, as host and port, for messages.
     name: String,
     pub(crate) connect_timeout: Duration,
     pub(crate) probe_timeout: Duration,
-    links: PerRuntime<Link<C>>,
+    links: PerRuntime<Link>,
 }
 
-enum Topology<C: Client> {
-    Server(Server<C>),
-    Cluster(Arc<ClusterInfo<C>>),
+enum Topology {
+    Server(Server),
+    Cluster(Arc<ClusterInfo>),
 }
 
 /// The connections of one runtime.
-pub(crate) enum Link<C: Client> {
-    Server(Arc<ManagedConnection<C>>),
-    Cluster(Arc<Cluster<C>>),
+pub(crate) enum Link {
+    Server(Arc<ManagedConnection>),
+    Cluster(Arc<Cluster>),
 }
 
 /// How commands are routed to cluster nodes while their slot migrates. A single server receives
@@ -77,10 +76,10 @@ pub(crate) enum Dispatch {
     Independent,
 }
 
-impl<C: Client> Deployment<C> {
+impl Deployment {
     /// Creates a deployment for the single server at `endpoint`.
     #[must_use]
-    pub fn from_endpoint(endpoint: Endpoint<C::Settings>) -> Self {
+    pub fn from_endpoint(endpoint: Endpoint) -> Self {
         let exposed = endpoint.sends_plaintext_password();
         let name = endpoint.address.to_string();
         let exposed = exposed.then(|| name.clone());
@@ -93,9 +92,9 @@ impl<C: Client> Deployment<C> {
     /// connection settings, which apply to whichever address the sentinels report.
     #[must_use]
     pub fn from_sentinels(
-        mut sentinels: Vec<Endpoint<C::Settings>>,
+        mut sentinels: Vec<Endpoint>,
         name: String,
-        mut primary: Endpoint<C::Settings>,
+        mut primary: Endpoint,
     ) -> Self {
         primary.certificate_names = host_names(&sentinels);
         primary.allow_eviction |= sentinels.iter().any(|sentinel| sentinel.allow_eviction);
@@ -118,7 +117,7 @@ impl<C: Client> Deployment<C> {
     /// Creates a deployment for the cluster that `nodes` belong to. `template` says how to connect
     /// to each node.
     #[must_use]
-    pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint<C::Settings>) -> Self {
+    pub fn from_cluster(nodes: Vec<Address>, mut template: Endpoint) -> Self {
         // Every server with sharded pub/sub supports RESP3.
         template.may_fall_back = false;
         let hosts = nodes.iter().filter_map(Address::host_name);
@@ -141,7 +140,7 @@ impl<C: Client> Deployment<C> {
 
     /// Warns if one of the `exposed` servers is sent a password without encryption.
     fn new(
-        topology: Topology<C>,
+        topology: Topology,
         name: String,
         exposed: impl IntoIterator<Item = String>,
         (connect_timeout, probe_timeout): (Duration, Duration),
@@ -209,7 +208,7 @@ impl<C: Client> Deployment<C> {
     }
 
     /// How to connect to each server that stores locks.
-    pub(crate) fn settings(&self) -> &Endpoint<C::Settings> {
+    pub(crate) fn settings(&self) -> &Endpoint {
         match &self.topology {
             Topology::Server(server) => server.endpoint(),
             Topology::Cluster(info) => &info.template,
@@ -243,7 +242,7 @@ impl<C: Client> Deployment<C> {
     }
 
     /// The connections of the current runtime.
-    fn link(&self) -> Result<Arc<Link<C>>, BackendError> {
+    fn link(&self) -> Result<Arc<Link>, BackendError> {
         self.links.get(|| match &self.topology {
             Topology::Server(server) => Link::Server(ManagedConnection::new(server.clone())),
             Topology::Cluster(info) => Link::Cluster(Cluster::new(Arc::clone(info))),
@@ -405,13 +404,13 @@ impl<C: Client> Deployment<C> {
     pub(crate) async fn subscriber(
         &self,
         node: Option<&Address>,
-    ) -> Result<Subscription<C>, BackendError> {
+    ) -> Result<Subscription, BackendError> {
         match &self.topology {
             Topology::Server(server) => boxed(server.subscriber(ChannelKind::Plain)).await,
             Topology::Cluster(info) => {
                 let template = &info.template;
                 let node = template.at(node.unwrap_or(&template.address).clone());
-                let node = Server::<C>::Endpoint(Box::new(node));
+                let node = Server::Endpoint(Box::new(node));
                 boxed(node.subscriber(ChannelKind::Sharded)).await
             }
         }
@@ -423,34 +422,34 @@ impl<C: Client> Deployment<C> {
         let opening = async { self.subscriber(self.node_of(channel).await?.as_ref()).await };
         let (subscriber, _events) = opening.await.map_err(|error| not_sent(&error))?;
         let channel = [channel.to_owned()];
-        for result in subscriber.subscribe(&channel).await? {
-            result?;
+        for confirmation in subscriber.subscribe(&channel).await? {
+            confirmation.into_result()?;
         }
-        subscriber.ping().await??;
-        for result in subscriber.unsubscribe(&channel).await? {
-            result?;
+        subscriber.ping().await?.into_result()?;
+        for confirmation in subscriber.unsubscribe(&channel).await? {
+            confirmation.into_result()?;
         }
         Ok(())
     }
 }
 
 /// Prints only the hosts and ports of the servers.
-impl<C: Client> fmt::Display for Deployment<C> {
+impl fmt::Display for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.name)
     }
 }
 
-impl<C: Client> fmt::Debug for Deployment<C> {
+impl fmt::Debug for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Deployment({self})")
     }
 }
 
 /// Fails if `server` is a sentinel. Sentinels do not support scripts.
-async fn refuse_sentinel<C: Client>(
-    server: &Arc<ManagedConnection<C>>,
-    open: &Arc<OpenConnection<C>>,
+async fn refuse_sentinel(
+    server: &Arc<ManagedConnection>,
+    open: &Arc<OpenConnection>,
 ) -> Result<(), BackendError> {
     let replies = server.send_all(open, &[vec!["ROLE"]], None).await;
     let Some(Ok(Reply::List(role))) = replies.ok().and_then(|mut replies| replies.pop()) else {
@@ -477,7 +476,7 @@ async fn refuse_sentinel<C: Client>(
 }
 
 /// The hosts of the servers that are not given by their IP address.
-fn host_names<S>(servers: &[Endpoint<S>]) -> Vec<String> {
+fn host_names(servers: &[Endpoint]) -> Vec<String> {
     let names = servers
         .iter()
         .filter_map(|server| server.address.host_name());
@@ -485,7 +484,7 @@ fn host_names<S>(servers: &[Endpoint<S>]) -> Vec<String> {
 }
 
 /// The addresses of the servers that are sent a password without encryption.
-fn exposed<S: Clone>(servers: &[Endpoint<S>]) -> Vec<String> {
+fn exposed(servers: &[Endpoint]) -> Vec<String> {
     let servers = servers.iter();
     let exposed = servers.filter(|server| server.sends_plaintext_password());
     exposed.map(|server| server.address.to_string()).collect()

@@ -7,15 +7,14 @@ use futures_util::FutureExt;
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::boxed;
 
-use crate::driver::Client;
 use crate::errors::no_connection_within;
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 
 /// Returns the open connection, or waits for a new one for as long as a request may wait. After
 /// that time, opening continues for the next request.
-pub(super) async fn open_for_request<C: Client>(
-    managed: &Arc<ManagedConnection<C>>,
-) -> Result<Arc<OpenConnection<C>>, BackendError> {
+pub(super) async fn open_for_request(
+    managed: &Arc<ManagedConnection>,
+) -> Result<Arc<OpenConnection>, BackendError> {
     let mut opening = pin!(managed.open());
     // The common path needs no timer.
     if let Some(open) = opening.as_mut().now_or_never() {

@@ -14,9 +14,8 @@ use super::marker::{Coverage, MarkerId, PrefixId, marker_key};
 use super::opening::open_for_request;
 use super::server::Server;
 use super::{Deployment, Link, Topology, slot};
-use crate::driver::{Client, Connection as _};
 
-impl<C: Client> Deployment<C> {
+impl Deployment {
     /// Identifies the marker that covers `key`.
     pub(crate) fn marker_of(&self, key: &LockKey) -> MarkerId {
         let marker_slot = match &self.topology {
@@ -88,7 +87,7 @@ impl<C: Client> Deployment<C> {
 
     /// Whether the keys of `prefix` lead to several servers, as behind a sharding proxy. This uses
     /// a connection of its own, where a shard that hangs delays no other request.
-    async fn is_sharded(&self, server: &Server<C>, prefix: &str) -> Result<bool, BackendError> {
+    async fn is_sharded(&self, server: &Server, prefix: &str) -> Result<bool, BackendError> {
         // The hash of twemproxy sends tags that differ only in their last digit to one server.
         let tags = (0_u32..).step_by(1_234_567).take(16);
         let keys = Vec::from_iter(tags.map(|tag| marker_key(prefix, tag)));

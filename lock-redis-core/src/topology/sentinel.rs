@@ -19,7 +19,6 @@ use lock_core::backend::{BackendError, Moment};
 
 use crate::connect::dial::{Connected, connect};
 use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint};
-use crate::driver::{Client, Connection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::request_failed;
 use crate::reply::Reply;
@@ -32,20 +31,16 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LONGEST_PAUSE: Duration = Duration::from_millis(400);
 
 /// The sentinels of a primary.
-pub(crate) struct Sentinels<C: Client> {
-    watcher: Watcher<C>,
+pub(crate) struct Sentinels {
+    watcher: Watcher,
     /// How to connect to the primary, wherever it is.
-    primary: Endpoint<C::Settings>,
+    primary: Endpoint,
     /// Whether a warning was logged about the primary's password.
     has_warned: AtomicBool,
 }
 
-impl<C: Client> Sentinels<C> {
-    pub(super) fn new(
-        sentinels: Vec<Endpoint<C::Settings>>,
-        name: String,
-        primary: Endpoint<C::Settings>,
-    ) -> Self {
+impl Sentinels {
+    pub(super) fn new(sentinels: Vec<Endpoint>, name: String, primary: Endpoint) -> Self {
         Self {
             watcher: Watcher::new(SentinelQuery { sentinels, name }),
             primary,
@@ -54,7 +49,7 @@ impl<C: Client> Sentinels<C> {
     }
 
     /// How to connect to the primary, wherever it is.
-    pub(super) const fn primary(&self) -> &Endpoint<C::Settings> {
+    pub(super) const fn primary(&self) -> &Endpoint {
         &self.primary
     }
 
@@ -74,10 +69,7 @@ impl<C: Client> Sentinels<C> {
 
     /// Connects to the primary with the settings in `primary`. Returns its endpoint and a signal
     /// for the next switch. While there is no primary, this retries for as long as a request waits.
-    pub(super) async fn connect(
-        &self,
-        primary: &Endpoint<C::Settings>,
-    ) -> Result<(Connected<C>, Switch), Failure> {
+    pub(super) async fn connect(&self, primary: &Endpoint) -> Result<(Connected, Switch), Failure> {
         // Both limits are shorter than the caller's, so that the error can say what went wrong.
         let last_start = Moment::now().after(primary.connection_wait.mul_f64(0.9));
         let timeout = primary.connect_timeout.mul_f64(0.95);
@@ -109,8 +101,8 @@ impl<C: Client> Sentinels<C> {
     /// one meanwhile. `Break` means that a retry would fail too.
     async fn attempt(
         &self,
-        primary: &Endpoint<C::Settings>,
-    ) -> Result<(Connected<C>, Switch), ControlFlow<Failure, Failure>> {
+        primary: &Endpoint,
+    ) -> Result<(Connected, Switch), ControlFlow<Failure, Failure>> {
         loop {
             let leaders = self.watcher.leaders(primary.connect_timeout.mul_f64(0.5));
             let (leaders, switch) = leaders.await.map_err(Continue)?;
@@ -129,8 +121,8 @@ impl<C: Client> Sentinels<C> {
     async fn attempt_at_one_of(
         &self,
         leaders: &[Address],
-        primary: &Endpoint<C::Settings>,
-    ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
+        primary: &Endpoint,
+    ) -> Result<Connected, ControlFlow<Failure, Failure>> {
         let attempts = leaders.iter().map(|it| boxed(self.attempt_at(it, primary)));
         let (mut only, mut last) = (None, Continue(no_answer()));
         for attempt in join_all(attempts).await {
@@ -148,8 +140,8 @@ impl<C: Client> Sentinels<C> {
     async fn attempt_at(
         &self,
         address: &Address,
-        primary: &Endpoint<C::Settings>,
-    ) -> Result<Connected<C>, ControlFlow<Failure, Failure>> {
+        primary: &Endpoint,
+    ) -> Result<Connected, ControlFlow<Failure, Failure>> {
         let timeout = primary.connect_timeout.mul_f64(0.5);
         let connecting = boxed(self.connect_to(primary.at(address.clone())));
         match tokio::time::timeout(timeout, connecting).await {
@@ -164,11 +156,11 @@ impl<C: Client> Sentinels<C> {
     }
 
     /// Connects to `server`, and checks that it also considers itself the primary.
-    async fn connect_to(&self, server: Endpoint<C::Settings>) -> Result<Connected<C>, Failure> {
+    async fn connect_to(&self, server: Endpoint) -> Result<Connected, Failure> {
         if server.sends_plaintext_password() && !self.has_warned.swap(true, Ordering::Relaxed) {
             plaintext_password::warn(&[server.address.to_string()], ENCRYPTION);
         }
-        let connected = connect::<C>(&server).await?;
+        let connected = connect(&server).await?;
         match connected.0.send(&["ROLE"]).await {
             Ok(Reply::List(role)) => match role.first() {
                 Some(Reply::Text(role)) if role == b"master" => Ok(connected),
@@ -199,7 +191,7 @@ fn disagreement(leaders: &[Address]) -> Failure {
 }
 
 /// The primary's name and the sentinels' addresses.
-impl<C: Client> fmt::Display for Sentinels<C> {
+impl fmt::Display for Sentinels {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let SentinelQuery { sentinels, name } = self.watcher.query();
         write!(f, "the primary {name:?} of the sentinels at")?;

@@ -8,35 +8,27 @@ use lock_core::backend::BackendError;
 use lock_core::backend::kit::boxed;
 
 use super::sentinel::{Sentinels, Switch};
-use crate::connect::dial::{Connected, Subscription, connect, subscriber};
+use crate::connect::dial::{Connected, connect, subscriber};
 use crate::connect::endpoint::Endpoint;
-use crate::driver::{ChannelKind, Client};
+use crate::driver::{ChannelKind, Subscription};
 use crate::errors::failure::Failure;
 use crate::errors::{cannot_connect, no_connection_within};
 
 /// A single server, or a primary behind Sentinel.
-pub(crate) enum Server<C: Client> {
-    Endpoint(Box<Endpoint<C::Settings>>),
-    Sentinels(Arc<Sentinels<C>>),
+#[derive(Clone)]
+pub(crate) enum Server {
+    Endpoint(Box<Endpoint>),
+    Sentinels(Arc<Sentinels>),
 }
 
-impl<C: Client> Clone for Server<C> {
-    fn clone(&self) -> Self {
-        match self {
-            Self::Endpoint(endpoint) => Self::Endpoint(endpoint.clone()),
-            Self::Sentinels(sentinels) => Self::Sentinels(Arc::clone(sentinels)),
-        }
-    }
-}
-
-impl<C: Client> Server<C> {
+impl Server {
     /// Connects within the connect timeout. The connection must be replaced once the returned
     /// `Switch` has happened.
-    pub(crate) async fn connect(&self) -> Result<(Connected<C>, Option<Switch>), BackendError> {
+    pub(crate) async fn connect(&self) -> Result<(Connected, Option<Switch>), BackendError> {
         let server = self.authenticated().await?;
         let connecting = async {
             match self {
-                Self::Endpoint(_) => Ok((connect::<C>(&server).await?, None)),
+                Self::Endpoint(_) => Ok((connect(&server).await?, None)),
                 Self::Sentinels(sentinels) => {
                     let (connected, switch) = sentinels.connect(&server).await?;
                     Ok((connected, Some(switch)))
@@ -51,15 +43,15 @@ impl<C: Client> Server<C> {
     pub(super) async fn subscriber(
         &self,
         channels: ChannelKind,
-    ) -> Result<Subscription<C>, BackendError> {
+    ) -> Result<Subscription, BackendError> {
         let server = self.authenticated().await?;
         let connecting = async {
             match self {
-                Self::Endpoint(_) => subscriber::<C>(&server, channels).await,
+                Self::Endpoint(_) => subscriber(&server, channels).await,
                 Self::Sentinels(sentinels) => {
                     // Reuse the resolved address, because another DNS lookup may take too long.
                     let ((_, primary), switch) = sentinels.connect(&server).await?;
-                    let (subscriber, events) = subscriber::<C>(&primary, channels).await?;
+                    let (subscriber, events) = subscriber(&primary, channels).await?;
                     Ok((subscriber, events.take_until(switch.happened()).boxed()))
                 }
             }
@@ -68,7 +60,7 @@ impl<C: Client> Server<C> {
     }
 
     /// How to connect to the server. Behind Sentinel the address is not the server's.
-    pub(crate) fn endpoint(&self) -> &Endpoint<C::Settings> {
+    pub(crate) fn endpoint(&self) -> &Endpoint {
         match self {
             Self::Endpoint(endpoint) => endpoint,
             Self::Sentinels(sentinels) => sentinels.primary(),
@@ -76,7 +68,7 @@ impl<C: Client> Server<C> {
     }
 
     /// How to connect, with the credentials that the application returns now.
-    async fn authenticated(&self) -> Result<Endpoint<C::Settings>, BackendError> {
+    async fn authenticated(&self) -> Result<Endpoint, BackendError> {
         let authenticated = self.endpoint().authenticated().await;
         authenticated.map_err(|failure| cannot_connect(&self.to_string(), &failure))
     }
@@ -95,7 +87,7 @@ impl<C: Client> Server<C> {
 }
 
 /// Host and port.
-impl<C: Client> fmt::Display for Server<C> {
+impl fmt::Display for Server {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Endpoint(endpoint) => write!(f, "{}", endpoint.address),

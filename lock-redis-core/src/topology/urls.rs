@@ -6,27 +6,19 @@ use super::Deployment;
 use crate::connect::endpoint::{Address, Endpoint, Protocol};
 use crate::connect::server_url::{self, Target};
 use crate::connect::settings::Settings;
-use crate::driver::Client;
 use crate::errors::{invalid_url, tls_is_disabled};
 
-impl<C: Client> Deployment<C> {
+impl Deployment {
     /// The server, Sentinel deployment or cluster that `url` refers to.
-    pub(crate) fn from_url(
-        url: &str,
-        settings: &Settings<C::Settings>,
-    ) -> Result<Self, BackendError> {
+    pub(crate) fn from_url(url: &str, settings: &Settings) -> Result<Self, BackendError> {
         match server_url::parse(url, settings)? {
-            Target::Server(server) => Ok(Self::from_endpoint(checked::<C>(server)?)),
+            Target::Server(server) => Ok(Self::from_endpoint(checked(server)?)),
             Target::Cluster(nodes) => Self::from_nodes(nodes),
             Target::Sentinel {
                 sentinels,
                 name,
                 primary,
-            } => Ok(Self::from_sentinels(
-                sentinels,
-                name,
-                checked::<C>(primary)?,
-            )),
+            } => Ok(Self::from_sentinels(sentinels, name, checked(primary)?)),
         }
     }
 
@@ -35,15 +27,15 @@ impl<C: Client> Deployment<C> {
     pub(crate) fn from_sentinel_urls(
         sentinels: &[String],
         primary: &str,
-        settings: &Settings<C::Settings>,
+        settings: &Settings,
     ) -> Result<Self, BackendError> {
         if sentinels.is_empty() {
             return Err(invalid("the list of sentinels is empty: name at least one"));
         }
         let primary = if primary.contains("://") {
-            endpoint::<C>(primary, settings)?
+            endpoint(primary, settings)?
         } else {
-            endpoint::<C>(&format!("redis://{primary}"), settings)?
+            endpoint(&format!("redis://{primary}"), settings)?
         };
         let Address::Tcp(name, _) = &primary.address else {
             return Err(invalid_url(
@@ -57,7 +49,7 @@ impl<C: Client> Deployment<C> {
         };
         let sentinels = sentinels.iter().map(|url| {
             let sentinel = one_server(url, &settings)?;
-            check_tls::<C>(&sentinel)?;
+            check_tls(&sentinel)?;
             if sentinel.database != 0 {
                 return Err(invalid_url(
                     "sentinels have no databases: put the database number in the primary's URL \
@@ -73,15 +65,15 @@ impl<C: Client> Deployment<C> {
     /// The cluster that these nodes belong to.
     pub(crate) fn from_cluster_urls(
         nodes: &[String],
-        settings: &Settings<C::Settings>,
+        settings: &Settings,
     ) -> Result<Self, BackendError> {
         let nodes = nodes.iter().map(|url| one_server(url, settings));
         Self::from_nodes(nodes.collect::<Result<_, _>>()?)
     }
 
     /// All nodes use the credentials of the first URL. The other URLs may omit them.
-    fn from_nodes(nodes: Vec<Endpoint<C::Settings>>) -> Result<Self, BackendError> {
-        let nodes = nodes.into_iter().map(checked::<C>);
+    fn from_nodes(nodes: Vec<Endpoint>) -> Result<Self, BackendError> {
+        let nodes = nodes.into_iter().map(checked);
         let nodes = nodes.collect::<Result<Vec<_>, _>>()?;
         let Some(mut template) = nodes.first().cloned() else {
             return Err(invalid(
@@ -95,7 +87,7 @@ impl<C: Client> Deployment<C> {
         template.recovery_pause = nodes.iter().filter_map(|node| node.recovery_pause).max();
         let differs =
             |named: &Option<String>, first: &Option<String>| named.is_some() && named != first;
-        let is_different = |node: &Endpoint<_>| {
+        let is_different = |node: &Endpoint| {
             node.tls != template.tls
                 || node.database != template.database
                 || differs(&node.username, &template.username)
@@ -107,7 +99,7 @@ impl<C: Client> Deployment<C> {
                  or none must use TLS: write redis-cluster://user:password@host1,host2",
             ));
         }
-        let names_other_files = |node: &Endpoint<_>| {
+        let names_other_files = |node: &Endpoint| {
             let names_files = node
                 .tls_files
                 .as_ref()
@@ -120,7 +112,7 @@ impl<C: Client> Deployment<C> {
                  there, as in rediss://host1?cacert=FILE",
             ));
         }
-        let is_tcp = |node: &Endpoint<_>| matches!(node.address, Address::Tcp(..));
+        let is_tcp = |node: &Endpoint| matches!(node.address, Address::Tcp(..));
         if !nodes.iter().all(is_tcp) {
             return Err(invalid_url(
                 "the nodes of a cluster cannot be Unix sockets: write redis://host:6379",
@@ -132,7 +124,7 @@ impl<C: Client> Deployment<C> {
 }
 
 /// The endpoint of a URL that names one server.
-fn one_server<S: Clone>(url: &str, settings: &Settings<S>) -> Result<Endpoint<S>, BackendError> {
+fn one_server(url: &str, settings: &Settings) -> Result<Endpoint, BackendError> {
     match server_url::parse(url, settings)? {
         Target::Server(server) => Ok(server),
         _ => Err(invalid_url(
@@ -143,18 +135,13 @@ fn one_server<S: Clone>(url: &str, settings: &Settings<S>) -> Result<Endpoint<S>
 }
 
 /// Like [`one_server`], but also checks that the client library supports the endpoint.
-fn endpoint<C: Client>(
-    url: &str,
-    settings: &Settings<C::Settings>,
-) -> Result<Endpoint<C::Settings>, BackendError> {
-    checked::<C>(one_server(url, settings)?)
+fn endpoint(url: &str, settings: &Settings) -> Result<Endpoint, BackendError> {
+    checked(one_server(url, settings)?)
 }
 
-fn checked<C: Client>(
-    endpoint: Endpoint<C::Settings>,
-) -> Result<Endpoint<C::Settings>, BackendError> {
-    check_tls::<C>(&endpoint)?;
-    if !endpoint.tls && C::has_certificates(&endpoint.library) {
+fn checked(endpoint: Endpoint) -> Result<Endpoint, BackendError> {
+    check_tls(&endpoint)?;
+    if !endpoint.tls && endpoint.client.has_certificates() {
         return Err(invalid_url(
             "certificates are set, but the URL does not enable TLS: write rediss://host:6379",
         ));
@@ -162,9 +149,9 @@ fn checked<C: Client>(
     Ok(endpoint)
 }
 
-fn check_tls<C: Client>(endpoint: &Endpoint<C::Settings>) -> Result<(), BackendError> {
-    if endpoint.tls && !C::HAS_TLS {
-        return Err(tls_is_disabled(C::FEATURE));
+fn check_tls(endpoint: &Endpoint) -> Result<(), BackendError> {
+    if endpoint.tls && !endpoint.client.has_tls() {
+        return Err(tls_is_disabled(endpoint.client.feature()));
     }
     Ok(())
 }

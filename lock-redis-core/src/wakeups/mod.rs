@@ -18,7 +18,6 @@ use lock_core::backend::{AcquireRequest, BackendError, Deadline, LockKey, Moment
 pub(crate) use self::parking::Parking;
 use self::registry::{Channels, LeftWaiters, Registration, Turn, WakeupRegistry};
 use crate::connect::endpoint::Address;
-use crate::driver::Client;
 use crate::locks::keys;
 use crate::topology::{Deployment, MAX_REDIRECTIONS};
 
@@ -27,8 +26,8 @@ const MAX_LEFT: usize = 100;
 
 /// Wakes waiters when a release publishes a message. Each tokio runtime has a registry and a
 /// connection of its own, in a cluster for each node.
-pub(crate) struct RedisWakeups<C: Client> {
-    registries: Arc<Registries<C>>,
+pub(crate) struct RedisWakeups {
+    registries: Arc<Registries>,
     /// The only strong reference. It holds clones of the backend, so it cannot be owned by the
     /// registries, which waiters keep alive.
     left: Arc<LeftWaiters>,
@@ -41,17 +40,17 @@ pub(crate) struct RedisWakeups<C: Client> {
     waiters: AtomicU64,
 }
 
-struct Registries<C: Client> {
-    deployment: Arc<Deployment<C>>,
-    nodes: PerRuntime<Mutex<Nodes<C>>>,
+struct Registries {
+    deployment: Arc<Deployment>,
+    nodes: PerRuntime<Mutex<Nodes>>,
     left: Weak<LeftWaiters>,
 }
 
-type Nodes<C> = HashMap<Option<Address>, Arc<WakeupRegistry<C>>>;
+type Nodes = HashMap<Option<Address>, Arc<WakeupRegistry>>;
 
-impl<C: Client> Registries<C> {
+impl Registries {
     /// The current runtime's registry for the server that has `channel`.
-    async fn current(&self, channel: &str) -> Result<Arc<WakeupRegistry<C>>, BackendError> {
+    async fn current(&self, channel: &str) -> Result<Arc<WakeupRegistry>, BackendError> {
         let node = self.deployment.node_of(channel).await?;
         let nodes = self.nodes.get(Mutex::default)?;
         let mut nodes = lock(&nodes);
@@ -70,7 +69,7 @@ impl<C: Client> Registries<C> {
         &self,
         channels: &Channels,
         number: Option<u64>,
-    ) -> Result<Registration<C>, BackendError> {
+    ) -> Result<Registration, BackendError> {
         let mut redirections = 0..MAX_REDIRECTIONS;
         loop {
             let registry = self.current(&channels.all).await?;
@@ -87,8 +86,8 @@ impl<C: Client> Registries<C> {
     }
 }
 
-impl<C: Client> RedisWakeups<C> {
-    pub(crate) fn new(deployment: &Arc<Deployment<C>>, max_subscriptions: usize) -> Arc<Self> {
+impl RedisWakeups {
+    pub(crate) fn new(deployment: &Arc<Deployment>, max_subscriptions: usize) -> Arc<Self> {
         let left: Arc<LeftWaiters> = Arc::default();
         Arc::new(Self {
             registries: Arc::new(Registries {
@@ -168,7 +167,7 @@ impl<C: Client> RedisWakeups<C> {
     fn each_has(
         &self,
         channels: &Channels,
-        condition: impl Fn(&WakeupRegistry<C>, &str) -> bool,
+        condition: impl Fn(&WakeupRegistry, &str) -> bool,
     ) -> bool {
         let Ok(nodes) = self.registries.nodes.get(Mutex::default) else {
             return false;
@@ -212,7 +211,7 @@ impl<C: Client> RedisWakeups<C> {
     }
 }
 
-impl<C: Client> fmt::Debug for RedisWakeups<C> {
+impl fmt::Debug for RedisWakeups {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "RedisWakeups({})", self.registries.deployment)
     }
@@ -245,9 +244,9 @@ impl Drop for Permit {
 }
 
 /// One waiter.
-struct Waiter<C: Client> {
-    registration: Registration<C>,
-    registries: Arc<Registries<C>>,
+struct Waiter {
+    registration: Registration,
+    registries: Arc<Registries>,
     /// The time at which `notified` returns, if a wake-up had a delay.
     resumes: Option<Deadline>,
     /// `None` for a waiter beyond the limit that shares the subscription of others.
@@ -255,7 +254,7 @@ struct Waiter<C: Client> {
 }
 
 #[async_trait]
-impl<C: Client> Wakeup for Waiter<C> {
+impl Wakeup for Waiter {
     async fn notified(&mut self) {
         // The slot may have moved to another node. Another task can take over a subscription, also
         // one on another runtime: the runtime that subscribed may have ended, or is not polled.
@@ -290,7 +289,7 @@ impl<C: Client> Wakeup for Waiter<C> {
     }
 }
 
-impl<C: Client> fmt::Debug for Waiter<C> {
+impl fmt::Debug for Waiter {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Waiter({})", Quoted(&self.registration.channels.all))
     }

@@ -12,7 +12,6 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::subscriptions::{self, Subscribe};
 use crate::connect::endpoint::Address;
-use crate::driver::Client;
 use crate::topology::Deployment;
 
 /// How many wake-ups are kept for waiters that are not registered yet.
@@ -23,8 +22,8 @@ const MAX_EARLY: usize = 100;
 pub(super) type LeftWaiters = Mutex<VecDeque<(u64, Box<dyn FnOnce() + Send>)>>;
 
 /// The waiters of one runtime at one server. Waiters of one channel share a subscription.
-pub(super) struct WakeupRegistry<C: Client> {
-    pub(super) deployment: Arc<Deployment<C>>,
+pub(super) struct WakeupRegistry {
+    pub(super) deployment: Arc<Deployment>,
     /// The node of a cluster.
     pub(super) node: Option<Address>,
     /// By channel. A waiter is added only under the mutex of `state`.
@@ -72,9 +71,9 @@ pub(super) struct Turn {
     pub(super) granted: OnceLock<u64>,
 }
 
-impl<C: Client> WakeupRegistry<C> {
+impl WakeupRegistry {
     pub(super) fn new(
-        deployment: &Arc<Deployment<C>>,
+        deployment: &Arc<Deployment>,
         node: Option<Address>,
         left: &Weak<LeftWaiters>,
     ) -> Arc<Self> {
@@ -215,15 +214,15 @@ impl<C: Client> WakeupRegistry<C> {
 }
 
 /// A waiter's entry in a registry.
-pub(super) struct Registration<C: Client> {
-    pub(super) registry: Arc<WakeupRegistry<C>>,
+pub(super) struct Registration {
+    pub(super) registry: Arc<WakeupRegistry>,
     pub(super) channels: Channels,
     pub(super) subscription: Subscription<Turn>,
 }
 
-impl<C: Client> Registration<C> {
+impl Registration {
     pub(super) fn new(
-        registry: &Arc<WakeupRegistry<C>>,
+        registry: &Arc<WakeupRegistry>,
         channels: &Channels,
         number: Option<u64>,
     ) -> Self {

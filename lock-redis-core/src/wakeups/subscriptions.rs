@@ -22,7 +22,7 @@ use tokio::time::{MissedTickBehavior, Sleep};
 
 use super::registry::WakeupRegistry;
 use crate::connect::endpoint::Address;
-use crate::driver::{Client, Event, Subscriber as _};
+use crate::driver::{Confirmation, Event, Subscriber};
 use crate::errors::failure::Failure;
 use crate::topology::Deployment;
 
@@ -40,8 +40,8 @@ pub(super) struct Subscribe(String, Answer);
 type Answer = oneshot::Sender<Result<(), BackendError>>;
 
 /// Returns when the subscription to `channel`, which already has a waiter, is active.
-pub(super) async fn confirm<C: Client>(
-    registry: &Arc<WakeupRegistry<C>>,
+pub(super) async fn confirm(
+    registry: &Arc<WakeupRegistry>,
     channel: &str,
 ) -> Result<(), BackendError> {
     let runtime = current_runtime()?;
@@ -79,9 +79,9 @@ pub(super) async fn confirm<C: Client>(
     }
 }
 
-struct Task<C: Client> {
-    registry: Weak<WakeupRegistry<C>>,
-    deployment: Arc<Deployment<C>>,
+struct Task {
+    registry: Weak<WakeupRegistry>,
+    deployment: Arc<Deployment>,
     node: Option<Address>,
     commands: UnboundedReceiver<Subscribe>,
     /// The backoff for retrying a failed connection or subscription.
@@ -90,7 +90,7 @@ struct Task<C: Client> {
 
 /// Wakes all waiters however the task ends, including a runtime shutdown, so that they stop relying
 /// on it.
-impl<C: Client> Drop for Task<C> {
+impl Drop for Task {
     fn drop(&mut self) {
         self.commands.close();
         if let Some(registry) = self.registry.upgrade() {
@@ -100,7 +100,7 @@ impl<C: Client> Drop for Task<C> {
     }
 }
 
-impl<C: Client> Task<C> {
+impl Task {
     async fn run(mut self) {
         loop {
             let next = match self.deployment.subscriber(self.node.as_ref()).await {
@@ -148,9 +148,9 @@ impl<C: Client> Task<C> {
 }
 
 /// The state of one connection.
-struct Session<'a, C: Client> {
-    task: &'a mut Task<C>,
-    subscriber: C::Subscriber,
+struct Session<'a> {
+    task: &'a mut Task,
+    subscriber: Box<dyn Subscriber>,
     /// The subscriptions that have had no waiters since the last tick.
     unused: HashSet<String>,
     /// Fires when failed subscriptions are due for a retry.
@@ -166,7 +166,7 @@ impl From<Failure> for Disconnected {
     }
 }
 
-impl<C: Client> Session<'_, C> {
+impl Session<'_> {
     /// Runs until the connection ends (`Continue`: open another) or is not needed any more
     /// (`Break`).
     async fn run(mut self, events: BoxStream<'static, Event>) -> ControlFlow<()> {
@@ -228,9 +228,9 @@ impl<C: Client> Session<'_, C> {
 
     /// Checks that the server responds and, in a cluster, that it still serves the channels. Not
     /// every client library reports that a subscription has ended because its slot has moved.
-    async fn check(&mut self, registry: &WakeupRegistry<C>) -> Result<(), Disconnected> {
+    async fn check(&mut self, registry: &WakeupRegistry) -> Result<(), Disconnected> {
         // A rejection also counts as a response, unless the error suggests a broken node.
-        if let Err(failure) = self.subscriber.ping().await?
+        if let Confirmation::Rejected(failure) = self.subscriber.ping().await?
             && failure.is_unknown_error()
         {
             return Err(failure.into());
@@ -243,10 +243,7 @@ impl<C: Client> Session<'_, C> {
     }
 
     /// Ends the subscriptions that have had no waiters since the last tick.
-    async fn unsubscribe_unused(
-        &mut self,
-        registry: &WakeupRegistry<C>,
-    ) -> Result<(), Disconnected> {
+    async fn unsubscribe_unused(&mut self, registry: &WakeupRegistry) -> Result<(), Disconnected> {
         let channels = registry.take_unused(&self.unused);
         self.unused = registry.unused();
         if !channels.is_empty() {
@@ -311,9 +308,9 @@ impl<C: Client> Session<'_, C> {
         mut wanted: HashMap<String, Vec<Answer>>,
     ) -> Result<(), Disconnected> {
         let channels: Vec<String> = wanted.keys().cloned().collect();
-        let results = self.subscriber.subscribe(&channels).await?;
-        for (channel, result) in channels.into_iter().zip(results) {
-            let result = result.map_err(|failure| {
+        let confirmations = self.subscriber.subscribe(&channels).await?;
+        for (channel, confirmation) in channels.into_iter().zip(confirmations) {
+            let result = confirmation.into_result().map_err(|failure| {
                 let (deployment, node) = (&self.task.deployment, self.task.node.as_ref());
                 deployment.remember_redirection(&failure, node);
                 let failure = failure.about(&[&channel]);
@@ -336,10 +333,7 @@ impl<C: Client> Session<'_, C> {
 }
 
 /// Wakes waiters until the connection ends.
-async fn wake_waiters<C: Client>(
-    registry: &Weak<WakeupRegistry<C>>,
-    mut events: BoxStream<'static, Event>,
-) {
+async fn wake_waiters(registry: &Weak<WakeupRegistry>, mut events: BoxStream<'static, Event>) {
     while let Some(event) = events.next().await {
         match (event, registry.upgrade()) {
             (Event::Message(channel, text), Some(registry)) => registry.wake(&channel, &text),

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use lock_core::backend::BackendError;
-use lock_core::backend::kit::{LoginPauses, misplaced_password};
+use lock_core::backend::kit::misplaced_password;
 use percent_encoding::percent_decode_str;
 use url::{Host, ParseError, Url};
 
@@ -27,16 +27,16 @@ const SETTING_AS_HOST: &str = "a setting such as `password=` or `ssl=` comes aft
      separator character: write rediss://:PASSWORD@host:6380, or redis:// without TLS";
 
 /// The servers that a URL refers to.
-pub(crate) enum Target<S> {
-    Server(Endpoint<S>),
+pub(crate) enum Target {
+    Server(Endpoint),
     /// Some nodes of a cluster.
-    Cluster(Vec<Endpoint<S>>),
+    Cluster(Vec<Endpoint>),
     Sentinel {
-        sentinels: Vec<Endpoint<S>>,
+        sentinels: Vec<Endpoint>,
         /// The name under which the sentinels monitor the primary.
         name: String,
         /// How to connect to the primary, wherever it is.
-        primary: Endpoint<S>,
+        primary: Endpoint,
     },
 }
 
@@ -48,11 +48,8 @@ enum Kind {
     Sentinel,
 }
 
-/// Parses a URL. Timeouts and library settings come from `settings`.
-pub(crate) fn parse<S: Clone>(
-    url: &str,
-    settings: &Settings<S>,
-) -> Result<Target<S>, BackendError> {
+/// Parses a URL. The timeouts and the client come from `settings`.
+pub(crate) fn parse(url: &str, settings: &Settings) -> Result<Target, BackendError> {
     let no_scheme = || invalid_url("the scheme is missing: write redis://host:6379");
     let (scheme, rest) = url.trim().split_once(':').ok_or_else(no_scheme)?;
     let rest = match rest.strip_prefix("//") {
@@ -176,17 +173,13 @@ pub(crate) fn parse<S: Clone>(
         password.or_else(|| username.as_ref().map(|_| String::new()))
     };
     let database = parameters.database.as_deref().unwrap_or("0").parse();
+    let address = match kind {
+        Kind::Unix => unix_address(url)?,
+        _ => tcp_address(url, SERVER_PORT)?,
+    };
     let server = Endpoint {
-        address: match kind {
-            Kind::Unix => unix_address(url)?,
-            _ => tcp_address(url, SERVER_PORT)?,
-        },
-        host_name: None,
-        certificate_names: Vec::new(),
-        resolver: settings.resolver.clone(),
         password: or_empty(parameters.password, &parameters.username),
         username: parameters.username,
-        credentials: settings.credentials.clone(),
         database: database
             .map_err(|_| invalid_url("the database must be a number: write redis://host:6379/1"))?,
         protocol,
@@ -195,15 +188,9 @@ pub(crate) fn parse<S: Clone>(
         recovery_pause,
         tls,
         tls_files: tls.then(|| Arc::new(parameters.tls_files.into_files())),
-        connect_timeout: settings.connect_timeout,
-        login_timeout: settings.login_timeout(),
-        login_pauses: LoginPauses::default(),
-        connection_wait: settings.connection_wait,
-        response_timeout: settings.response_timeout,
-        probe_timeout: settings.probe_timeout,
-        library: settings.library.clone(),
+        ..Endpoint::new(address, settings)
     };
-    let all = |endpoint: &Endpoint<S>, port| -> Result<Vec<_>, BackendError> {
+    let all = |endpoint: &Endpoint, port| -> Result<Vec<_>, BackendError> {
         let addresses = hosts
             .iter()
             .map(|host| tcp_address(&parse_host(host, "")?, port));

@@ -1,12 +1,13 @@
 use lock_core::backend::BackendErrorKind;
 
 use super::*;
+use crate::fake_server::FakeServer;
 
-fn target(url: &str) -> Result<Target<()>, BackendError> {
-    parse(url, &Settings::default())
+fn target(url: &str) -> Result<Target, BackendError> {
+    parse(url, &Settings::new(Arc::new(FakeServer::default())))
 }
 
-fn server(url: &str) -> Endpoint<()> {
+fn server(url: &str) -> Endpoint {
     match target(url) {
         Ok(Target::Server(server)) => server,
         Ok(_) => panic!("{url} names several servers"),
@@ -18,12 +19,12 @@ fn tcp(host: &str, port: u16) -> Address {
     Address::Tcp(host.to_owned(), port)
 }
 
-fn addresses(servers: &[Endpoint<()>]) -> Vec<Address> {
+fn addresses(servers: &[Endpoint]) -> Vec<Address> {
     servers.iter().map(|one| one.address.clone()).collect()
 }
 
 /// User, password and database.
-fn access(server: &Endpoint<()>) -> (Option<&str>, Option<&str>, u32) {
+fn access(server: &Endpoint) -> (Option<&str>, Option<&str>, u32) {
     let (username, password) = (&server.username, &server.password);
     (username.as_deref(), password.as_deref(), server.database)
 }

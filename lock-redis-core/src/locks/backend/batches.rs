@@ -17,7 +17,6 @@ use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey
 
 use super::Backend;
 use super::renewals::BY_SLOT;
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
@@ -90,7 +89,7 @@ impl Batches {
     }
 }
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Counts a request as pending until the returned value is dropped. Returns `None` if this
     /// backend does not batch.
     pub(super) fn begin_request(&self) -> Option<PendingRequest<'_>> {
@@ -102,7 +101,7 @@ impl<C: Client> Backend<C> {
         &self,
         pending: Option<&PendingRequest<'_>>,
         request: &AcquireRequest<'_>,
-    ) -> Result<Option<impl Future<Output = Answer> + use<C>>, BackendError> {
+    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
         let is_fast_path = request.at_most == 1
             && request.tokens == 1
             && request.place.is_none()
@@ -129,7 +128,7 @@ impl<C: Client> Backend<C> {
         pending: Option<&PendingRequest<'_>>,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Option<impl Future<Output = Answer> + use<C>>, BackendError> {
+    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
         let kind = Kind::Release {
             publish: self.publish(),
         };
@@ -142,7 +141,7 @@ impl<C: Client> Backend<C> {
         kind: Kind,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Option<impl Future<Output = Answer> + use<C>>, BackendError> {
+    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
         let pending = pending.filter(|pending| self.batches.admits(pending));
         let Some(slot) = pending.and_then(|_| self.slot_for_batch(key)) else {
             return Ok(None);

@@ -11,15 +11,14 @@ use lock_core::backend::{BackendError, LockKey};
 use super::Backend;
 use super::queue::from_limit;
 use super::reads::Read;
-use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::{ScriptReply, is_ours};
 use crate::locks::scripts;
 use crate::reply::Reply;
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`ForceRelease::details`](lock_core::ForceRelease::details).
-    pub async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+    pub(super) async fn read_details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         if self.is_native() {
             return Ok(LockDetails::from_holder(self.read_holder(key).await?));
         }

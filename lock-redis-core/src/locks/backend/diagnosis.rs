@@ -7,11 +7,11 @@ use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::boxed;
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, LockKey, Owner, UNLIMITED,
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, LockBackend as _, LockKey, Owner,
+    UNLIMITED,
 };
 
 use super::Backend;
-use crate::driver::Client;
 use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::topology::admission::Report;
 use crate::topology::facts::{Eviction, Facts};
@@ -22,9 +22,9 @@ const TTL: Duration = Duration::from_secs(10);
 
 const CHECK_AGAIN: &str = "run the check again when the server can grant locks";
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`ForceRelease::diagnose`](lock_core::ForceRelease::diagnose).
-    pub async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+    pub(super) async fn diagnose_all(&self, key: &LockKey) -> Vec<Finding> {
         let deployment = &self.deployment;
         if let Err(error) = deployment.connect().await {
             // The cause may be that the sentinels belong to different deployments.

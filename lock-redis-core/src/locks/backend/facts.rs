@@ -1,20 +1,19 @@
 //! Asks a server for its facts, for callers that want to know them. Attempts use those that their
 //! connection has: see `topology/admission.rs`.
 
-use lock_core::backend::kit::boxed;
+use lock_core::backend::kit::{Boxed, boxed};
 use lock_core::backend::{BackendError, LockKey, Role};
 
 use super::Backend;
-use crate::driver::Client;
 use crate::errors::{reports_demotion, unexpected_reply};
 use crate::locks::scripts;
 use crate::reply::Reply;
 use crate::topology::connection::facts_command;
 use crate::topology::facts::{Eviction, Facts};
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`LockBackend::role`](lock_core::LockBackend::role).
-    pub async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+    pub(super) async fn read_role(&self, key: &LockKey) -> Result<Role, BackendError> {
         // The channel's name is never used as a key, and the user's permissions cover it.
         let (unused_key, _) = self.wake(key)?;
         let reply = match boxed(self.try_run(&scripts::ROLE, &[&unused_key], &[])).await? {
@@ -33,12 +32,15 @@ impl<C: Client> Backend<C> {
     ///
     /// # Errors
     ///
-    /// The same as those of [`inspect`](Self::inspect).
-    pub async fn may_evict(&self) -> Result<Option<bool>, BackendError> {
-        Ok(match self.facts_of(self).await?.eviction {
-            Eviction::Never => Some(false),
-            Eviction::Policy(_) => Some(true),
-            Eviction::Denied | Eviction::Hidden => None,
+    /// The same as those of [`inspect`](lock_core::LockBackend::inspect).
+    pub fn may_evict(&self) -> Boxed<'_, Result<Option<bool>, BackendError>> {
+        // Boxed, so that the code for requests stays out of the caller's crate.
+        boxed(async {
+            Ok(match self.facts_of(self).await?.eviction {
+                Eviction::Never => Some(false),
+                Eviction::Policy(_) => Some(true),
+                Eviction::Denied | Eviction::Hidden => None,
+            })
         })
     }
 

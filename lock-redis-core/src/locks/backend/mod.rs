@@ -10,6 +10,7 @@ mod reads;
 mod renewals;
 mod reporters;
 mod requests;
+mod traits;
 
 use std::fmt;
 use std::sync::Arc;
@@ -17,9 +18,8 @@ use std::sync::atomic::{AtomicBool, AtomicU8};
 use std::time::Duration;
 
 use lock_core::backend::kit::{PerRuntime, RecoveryPause, boxed};
-use lock_core::backend::{BackendError, Capabilities, LockKey, Moment, Wakeups};
+use lock_core::backend::{BackendError, LockKey, Moment};
 
-use crate::driver::Client;
 use crate::locks::arguments::milliseconds;
 use crate::locks::keys;
 use crate::locks::native::Native;
@@ -39,11 +39,12 @@ const COUNTER_LIFETIME: Duration = Duration::from_mins(15);
 /// The maximum counter lifetime, 100 years. Servers reject an expiry that overflows their clock.
 const MAX_COUNTER_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
 
-/// A lock backend on Redis or Valkey, over the client library `C`. Clones share their connections.
-pub struct Backend<C: Client> {
-    deployment: Arc<Deployment<C>>,
+/// A lock backend on Redis or Valkey. Clones share their connections.
+#[derive(Clone)]
+pub struct Backend {
+    deployment: Arc<Deployment>,
     /// `None` if waiters are not woken.
-    wakeups: Option<Arc<RedisWakeups<C>>>,
+    wakeups: Option<Arc<RedisWakeups>>,
     /// Whether releases publish a message.
     publishes_wakeups: bool,
     survives_restart: bool,
@@ -54,9 +55,9 @@ pub struct Backend<C: Client> {
     recovery: Recovery,
     reporters: Arc<PerRuntime<Reporters>>,
     /// Set if native commands are used instead of scripts.
-    native: Option<Arc<Native<C>>>,
+    native: Option<Arc<Native>>,
     /// Set if replicas must acknowledge a grant before it counts.
-    replicas: Option<Arc<Replicas<C>>>,
+    replicas: Option<Arc<Replicas>>,
     /// Whether the user has all permissions that the scripts need. The first attempt checks this.
     acl_checked: Arc<AtomicBool>,
     /// How long a fencing counter outlives its lock. `None` if counters never expire, because
@@ -72,44 +73,24 @@ pub struct Backend<C: Client> {
     created: Moment,
 }
 
-impl<C: Client> Clone for Backend<C> {
-    fn clone(&self) -> Self {
-        Self {
-            deployment: Arc::clone(&self.deployment),
-            wakeups: self.wakeups.clone(),
-            has_granted: Arc::clone(&self.has_granted),
-            recovery: self.recovery.clone(),
-            reporters: Arc::clone(&self.reporters),
-            native: self.native.clone(),
-            replicas: self.replicas.clone(),
-            acl_checked: Arc::clone(&self.acl_checked),
-            is_unordered: Arc::clone(&self.is_unordered),
-            grouping: Arc::clone(&self.grouping),
-            batches: Arc::clone(&self.batches),
-            reads: Arc::clone(&self.reads),
-            ..*self
-        }
-    }
-}
-
 /// Prints only the hosts and ports of the servers.
-impl<C: Client> fmt::Display for Backend<C> {
+impl fmt::Display for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.deployment)
     }
 }
 
-impl<C: Client> fmt::Debug for Backend<C> {
+impl fmt::Debug for Backend {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Backend({self})")
     }
 }
 
 /// Constructors and settings.
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Creates a backend that opens its own connections to `deployment`.
     #[must_use]
-    pub fn managed(deployment: Deployment<C>, max_subscriptions: usize) -> Self {
+    pub fn managed(deployment: Deployment, max_subscriptions: usize) -> Self {
         let deployment = Arc::new(deployment);
         let wakeups = deployment
             .has_messages()
@@ -120,7 +101,7 @@ impl<C: Client> Backend<C> {
         }
     }
 
-    fn new(deployment: Arc<Deployment<C>>) -> Self {
+    fn new(deployment: Arc<Deployment>) -> Self {
         Self {
             allows_eviction: deployment.settings().allow_eviction,
             has_granted: Arc::default(),
@@ -238,42 +219,8 @@ impl<C: Client> Backend<C> {
     }
 }
 
-/// Capabilities.
-impl<C: Client> Backend<C> {
-    /// See [`LockBackend::capabilities`](lock_core::LockBackend::capabilities).
-    #[must_use]
-    pub fn capabilities(&self) -> Capabilities {
-        Capabilities::new()
-            .with_fencing(!self.is_native())
-            .with_wakeups(self.wakeups.is_some())
-            .with_hand_over(true)
-            .with_any_ttl(!self.is_native())
-            .with_survives_restart(self.survives_restart)
-            .with_any_runtime(true)
-            .with_order(self.is_ordered())
-            .with_unqueued_waiters(true)
-            .with_shared(self.has_clock())
-            .with_counted(self.has_clock())
-            .with_batched_reads(!self.is_native())
-            .with_role(!self.is_native())
-    }
-
-    /// See [`LockBackend::wakeups`](lock_core::LockBackend::wakeups).
-    #[must_use]
-    pub fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
-        self.wakeups.as_ref()?;
-        Some(Arc::new(self.clone()))
-    }
-
-    /// See [`LockBackend::address`](lock_core::LockBackend::address).
-    #[must_use]
-    pub fn address(&self) -> Option<String> {
-        Some(self.deployment.to_string())
-    }
-}
-
 /// Names and permissions.
-impl<C: Client> Backend<C> {
+impl Backend {
     /// The key of the fencing counter of `key`.
     pub(crate) fn fence(&self, key: &LockKey) -> Result<String, BackendError> {
         self.check_key(key)?;

@@ -5,14 +5,14 @@ use std::sync::atomic::Ordering;
 use lock_core::Holder;
 use lock_core::backend::kit::{Boxed, boxed};
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, LockKey, Owner, Ownership,
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, LockBackend as _,
+    LockKey, Owner, Ownership,
 };
 use lock_core::fencing::{FencingRange, MAX_TOKENS};
 
 use super::Backend;
 use super::queue::{QueuedWaiter, limit_of};
 use super::reads::Read;
-use crate::driver::Client;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
 use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::busy::busy;
@@ -22,15 +22,15 @@ use crate::locks::script_reply::ScriptReply;
 use crate::locks::scripts;
 use crate::wakeups::Parking;
 
-/// The operations of [`LockBackend`](lock_core::LockBackend). The client crates' types implement
-/// that trait with these, so that the trait boxes each future once and not twice.
-///
 /// A batched request does not talk to the server itself. The futures that do are boxed, because
 /// they are several times larger, and allocators are slow above a kilobyte.
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
-    pub async fn try_acquire(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
-        let attempt = self.attempt(request).await?;
+    pub(super) async fn attempt(
+        &self,
+        request: AcquireRequest<'_>,
+    ) -> Result<Attempt, BackendError> {
+        let attempt = self.send_attempt(request).await?;
         // All threads read the flag, so write it only once.
         if !self.has_granted.load(Ordering::Relaxed)
             && matches!(attempt, Attempt::Granted(_))
@@ -42,7 +42,7 @@ impl<C: Client> Backend<C> {
     }
 
     /// Sends an attempt by the cheapest way: as a plain `SET`, in a batch, or alone.
-    async fn attempt(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
+    async fn send_attempt(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
         if self.can_use_set_nx(&request) && boxed(self.try_set_nx(&request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }
@@ -159,7 +159,11 @@ impl<C: Client> Backend<C> {
     }
 
     /// See [`LockBackend::release`](lock_core::LockBackend::release).
-    pub async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+    pub(super) async fn release_entry(
+        &self,
+        key: &LockKey,
+        owner: &Owner,
+    ) -> Result<Ownership, BackendError> {
         let pending = self.begin_request();
         if let Some(answer) = self.join_releases(pending.as_ref(), key, owner)?
             && let Some(reply) = answer.await?
@@ -180,7 +184,10 @@ impl<C: Client> Backend<C> {
     /// Applications use this read as a health check, so it fails on a server that may evict locks.
     /// That ends with the first grant: a process that may hold locks must keep running. Helper keys
     /// can always be read, because they contain the records of jobs.
-    pub async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+    pub(super) async fn read_holder_unless_evicting(
+        &self,
+        key: &LockKey,
+    ) -> Result<Option<Holder>, BackendError> {
         let holder = self.read_holder(key).await?;
         if !self.allows_eviction && !self.has_granted.load(Ordering::Relaxed) && !key.__is_helper()
         {
@@ -208,7 +215,7 @@ impl<C: Client> Backend<C> {
 }
 
 /// Steps of the operations.
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Waits for the grant of a parked attempt. If none arrives, resends the attempt, which then
     /// finds the grant, acquires the free lock, or ends the parking.
     fn finish_parked<'a>(
@@ -241,7 +248,7 @@ impl<C: Client> Backend<C> {
     /// Waits until enough replicas have acknowledged a grant, and releases the lock if they do not.
     async fn wait_for_replicas(
         &self,
-        replicas: &Replicas<C>,
+        replicas: &Replicas,
         request: &AcquireRequest<'_>,
     ) -> Result<(), BackendError> {
         let grant = Granted {

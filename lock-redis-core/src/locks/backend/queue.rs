@@ -13,7 +13,6 @@ use tokio::runtime::Handle;
 
 use super::Backend;
 use super::requests::after_refusal;
-use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::arguments::argument;
 use crate::locks::keys;
@@ -53,14 +52,14 @@ impl QueuedWaiter {
 
 /// A waiter whose first attempt has no response yet, and that may already be in the queue. Only
 /// this guard knows its place, and it leaves the queue when it is dropped.
-pub(super) struct UnansweredWaiter<C: Client> {
-    backend: Backend<C>,
+pub(super) struct UnansweredWaiter {
+    backend: Backend,
     key: LockKey,
     member: Option<String>,
     runtime: Handle,
 }
 
-impl<C: Client> UnansweredWaiter<C> {
+impl UnansweredWaiter {
     /// Disarms the guard, because the caller knows the place from the response.
     #[allow(
         clippy::boxed_local,
@@ -71,7 +70,7 @@ impl<C: Client> UnansweredWaiter<C> {
     }
 }
 
-impl<C: Client> Drop for UnansweredWaiter<C> {
+impl Drop for UnansweredWaiter {
     fn drop(&mut self) {
         if let Some(member) = self.member.take() {
             let (backend, key) = (self.backend.clone(), self.key.clone());
@@ -96,7 +95,7 @@ pub(super) fn from_limit(limit: i64) -> Option<u32> {
     }
 }
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// The key of the wait queue. `None` if locks have none.
     pub(super) fn queue(&self, key: &LockKey) -> Result<Option<String>, BackendError> {
         self.has_queues().then(|| keys::queue(key)).transpose()
@@ -130,7 +129,7 @@ impl<C: Client> Backend<C> {
         &self,
         key: &LockKey,
         waiter: Option<&QueuedWaiter>,
-    ) -> Option<Box<UnansweredWaiter<C>>> {
+    ) -> Option<Box<UnansweredWaiter>> {
         let waiter = waiter.filter(|waiter| waiter.listening)?;
         Some(Box::new(UnansweredWaiter {
             backend: self.clone(),
@@ -260,7 +259,7 @@ impl<C: Client> Backend<C> {
 }
 
 #[async_trait]
-impl<C: Client> Wakeups for Backend<C> {
+impl Wakeups for Backend {
     async fn subscribe(
         &self,
         key: &LockKey,

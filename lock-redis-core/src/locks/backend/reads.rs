@@ -10,7 +10,6 @@ use lock_core::backend::kit::Batches;
 use lock_core::backend::{BackendError, LockKey};
 
 use super::Backend;
-use crate::driver::Client;
 use crate::errors::unexpected_reply;
 use crate::locks::keys::Names;
 use crate::locks::scripts;
@@ -30,7 +29,7 @@ pub(super) enum Read {
     },
 }
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Returns the script's reply for `key`: from a batch if possible, and otherwise from `alone`.
     /// The caller must have checked that the key can have a [counter](Self::fence).
     pub(super) async fn read<F: Future<Output = Result<Reply, BackendError>>>(

@@ -10,7 +10,6 @@ use lock_core::backend::kit::{await_renewals, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
 
 use super::Backend;
-use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::unexpected_reply;
 use crate::locks::arguments::milliseconds;
@@ -33,9 +32,9 @@ type Batch<'a> = Vec<(usize, &'a RenewRequest<'a>)>;
 /// The final result of a renewal, once it is known.
 type Answer = OnceLock<Result<Ownership, BackendError>>;
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// See [`LockBackend::renew`](lock_core::LockBackend::renew).
-    pub async fn renew(
+    pub(super) async fn renew_all(
         &self,
         renewals: &[RenewRequest<'_>],
     ) -> Vec<Result<Ownership, BackendError>> {

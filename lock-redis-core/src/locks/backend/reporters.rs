@@ -12,7 +12,6 @@ use lock_core::backend::kit::{AbortOnDrop, RecoveryPause, boxed, current_runtime
 use lock_core::backend::{LockKey, Moment};
 
 use super::Backend;
-use crate::driver::Client;
 use crate::topology::Deployment;
 use crate::topology::connection::Attempting;
 use crate::topology::marker::{MarkerId, Recovery};
@@ -27,7 +26,7 @@ pub(super) struct Reporter {
     _task: AbortOnDrop,
 }
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Records that the server has responded to an attempt or a renewal for each of `keys`.
     pub(super) fn note_use<'a>(&self, keys: impl IntoIterator<Item = &'a LockKey>) {
         if self.recovery.pause.is_off() || self.is_native() {
@@ -61,8 +60,8 @@ impl<C: Client> Backend<C> {
     }
 }
 
-async fn report<C: Client>(
-    deployment: Weak<Deployment<C>>,
+async fn report(
+    deployment: Weak<Deployment>,
     recovery: Recovery,
     reporters: Weak<Reporters>,
     id: MarkerId,

@@ -6,7 +6,6 @@ use lock_core::backend::kit::boxed;
 use lock_core::backend::{AcquireRequest, BackendError, LockKey};
 
 use super::Backend;
-use crate::driver::Client;
 use crate::errors::failure::{Failure, after_earlier_copy};
 use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::keys;
@@ -15,7 +14,7 @@ use crate::reply::Reply;
 use crate::topology::Dispatch;
 use crate::topology::connection::{Attempting, not_sent};
 
-impl<C: Client> Backend<C> {
+impl Backend {
     /// Runs a script by its digest, and falls back to its source if the server does not know the
     /// digest.
     pub(crate) async fn run(

@@ -8,7 +8,6 @@ use lock_core::backend::kit::Batches;
 use tokio::sync::watch;
 
 use super::Granted;
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::scripts;
@@ -23,9 +22,9 @@ const MAX_GRANTS: usize = 1000;
 /// One batch is in flight: the write of each grant, and then one `WAIT`. Grants that arrive
 /// meanwhile form the next batch. A task sends the batch, so dropping a grant's future does not
 /// affect the others.
-pub(super) struct WaitBatcher<C: Client> {
+pub(super) struct WaitBatcher {
     min: u16,
-    deployment: Arc<Deployment<C>>,
+    deployment: Arc<Deployment>,
     /// Grouped by [`Request::redirected_slot`].
     batches: Batches<Option<u16>, Request, Replies>,
     /// The timeout of the latest `WAIT`, which is the longest one of its grants.
@@ -50,8 +49,8 @@ pub(super) struct Replies {
     pub(super) waited: Result<Reply, Failure>,
 }
 
-impl<C: Client> WaitBatcher<C> {
-    pub(super) fn new(min: u16, deployment: Arc<Deployment<C>>) -> Self {
+impl WaitBatcher {
+    pub(super) fn new(min: u16, deployment: Arc<Deployment>) -> Self {
         Self {
             min,
             deployment,

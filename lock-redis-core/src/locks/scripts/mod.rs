@@ -10,6 +10,9 @@ mod tests;
 
 use std::sync::LazyLock;
 
+#[cfg(test)]
+pub(crate) use tests::name_of;
+
 /// The first line of each script. On Dragonfly, it replaces the server's `default_lua_flags` with
 /// none, so that `disable-atomicity` does not apply. For other servers it is a comment.
 const DRAGONFLY_FLAGS: &str = "--!df flags=";
@@ -45,10 +48,10 @@ macro_rules! scripts {
                 LazyLock::new(|| Script::new(&[$(part!($file)),+]));
         )+
 
-        /// Each script, with the name and the text of each of its parts.
+        /// Each script, with its name and its parts.
         #[cfg(test)]
-        static ALL: &[(&LazyLock<Script>, &[tests::Part])] =
-            &[$((&$name, &[$(($file, part!($file))),+])),+];
+        pub(crate) static ALL: &[(&str, &LazyLock<Script>, &[tests::Part])] =
+            &[$((stringify!($name), &$name, &[$(($file, part!($file))),+])),+];
     };
 }
 

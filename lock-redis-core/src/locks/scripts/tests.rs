@@ -7,7 +7,14 @@ use std::process::{Command, Stdio};
 use super::ALL;
 
 /// The name of a file in `lua/`, and its text.
-pub(super) type Part = (&'static str, &'static str);
+pub(crate) type Part = (&'static str, &'static str);
+
+/// The name of the script with this digest or source.
+pub(crate) fn name_of(text: &str) -> &'static str {
+    let mut scripts = ALL.iter();
+    let found = scripts.find(|(_, script, _)| script.sha1 == text || script.source == text);
+    found.unwrap().0
+}
 
 /// The undefined and the unused variables in `source`. `None` if luacheck is not installed.
 fn lint(source: &str) -> Option<String> {
@@ -48,9 +55,9 @@ fn the_linter_finds_undefined_and_unused_variables() {
 /// A script need not use all that a shared part defines. Another script must use the rest.
 #[test]
 fn the_joined_scripts_have_no_undefined_or_unused_variables() {
-    let parts = || ALL.iter().flat_map(|(_, parts)| *parts);
+    let parts = || ALL.iter().flat_map(|(.., parts)| *parts);
     let read: BTreeSet<_> = parts().flat_map(|it| declared(it.1, "Reads")).collect();
-    for (script, parts) in ALL {
+    for (_, script, parts) in ALL {
         let Some(findings) = lint(&script.source) else {
             return;
         };
@@ -68,7 +75,7 @@ fn the_joined_scripts_have_no_undefined_or_unused_variables() {
 
 #[test]
 fn a_part_reads_only_variables_that_an_earlier_part_sets() {
-    for (_, parts) in ALL {
+    for (.., parts) in ALL {
         let mut set = BTreeSet::new();
         for (name, text) in *parts {
             let reads = declared(text, "Reads");
@@ -82,7 +89,7 @@ fn a_part_reads_only_variables_that_an_earlier_part_sets() {
 /// Linted alone, the variables of earlier parts are globals, and those for later parts are unused.
 #[test]
 fn the_header_of_each_part_is_true() {
-    let parts: BTreeSet<_> = ALL.iter().flat_map(|(_, parts)| *parts).collect();
+    let parts: BTreeSet<_> = ALL.iter().flat_map(|(.., parts)| *parts).collect();
     for (part, text) in parts {
         let Some(findings) = lint(text) else {
             return;
@@ -103,7 +110,7 @@ fn the_header_of_each_part_is_true() {
 /// Dragonfly reads the flags only from the first line, and needs white space after them.
 #[test]
 fn each_script_resets_the_default_flags_of_dragonfly() {
-    for (script, _) in ALL {
+    for (_, script, _) in ALL {
         assert!(script.source.starts_with("--!df flags=\n"));
     }
 }

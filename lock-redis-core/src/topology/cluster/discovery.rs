@@ -13,13 +13,12 @@ use tokio::runtime::Handle;
 
 use super::{Cluster, Wait};
 use crate::connect::endpoint::{Address, Endpoint};
-use crate::driver::Client;
 use crate::errors::{cannot_connect, no_connection_within};
 use crate::reply::Reply;
 use crate::topology::connection::not_sent;
 use crate::topology::slots::{self, Range};
 
-impl<C: Client> Cluster<C> {
+impl Cluster {
     /// Reads the slot map and connects to all nodes that have slots, so that later requests need
     /// not wait for that. Skips nodes that do not respond. `name` is used in the error.
     pub(in crate::topology) async fn connect(&self, name: &str) -> Result<(), BackendError> {
@@ -44,9 +43,7 @@ impl<C: Client> Cluster<C> {
     }
 
     /// How to connect to each node that has slots, after reading the slot map.
-    pub(in crate::topology) async fn owners(
-        &self,
-    ) -> Result<Vec<Endpoint<C::Settings>>, BackendError> {
+    pub(in crate::topology) async fn owners(&self) -> Result<Vec<Endpoint>, BackendError> {
         boxed(self.discover(Wait::Connect)).await?;
         let owners = self.slots().owners();
         Ok(owners.iter().map(|owner| self.endpoint(owner)).collect())

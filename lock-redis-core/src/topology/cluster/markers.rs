@@ -8,13 +8,12 @@ use lock_core::backend::{BackendError, Moment};
 
 use super::node::{Node, PendingNode, Wait};
 use super::{Cluster, ClusterInfo};
-use crate::driver::Client;
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 use crate::topology::connection::{Attempting, ManagedConnection, not_sent};
 use crate::topology::marker::PrefixId;
 
-impl<C: Client> ClusterInfo<C> {
+impl ClusterInfo {
     /// The slot of the marker on the node that has `slot`, as far as the map knows.
     pub(in crate::topology) fn marker_slot(&self, slot: u16) -> Option<u16> {
         let slots = lock(&self.slots);
@@ -22,13 +21,13 @@ impl<C: Client> ClusterInfo<C> {
     }
 }
 
-impl<C: Client> Cluster<C> {
+impl Cluster {
     /// Returns `attempting` with the marker of `node`. A node that only imports its first slot has
     /// no marker, and has lost no lock.
     pub(super) async fn with_marker<'a>(
         &self,
         attempting: Option<Attempting<'a>>,
-        node: &Node<C>,
+        node: &Node,
         is_asking: bool,
     ) -> Result<Option<Attempting<'a>>, Failure> {
         let Some(attempting) = attempting.filter(|attempting| attempting.recovery.is_some()) else {
@@ -49,7 +48,7 @@ impl<C: Client> Cluster<C> {
 
     /// Reads the slot map from a node that is known only from `MOVED`, as after a failover. The
     /// other nodes may not know of that yet.
-    async fn ask_for_lowest_slot(&self, node: &Node<C>) -> Result<Option<u16>, BackendError> {
+    async fn ask_for_lowest_slot(&self, node: &Node) -> Result<Option<u16>, BackendError> {
         let _discovering = self.discovering.lock().await;
         if self.slots().lowest_slot(&node.address).is_none() {
             let nodes = std::slice::from_ref(&node.address);
@@ -60,7 +59,7 @@ impl<C: Client> Cluster<C> {
     }
 
     /// The connection to each node that has slots, and the slot of its marker.
-    pub(in crate::topology) fn markers(&self) -> Vec<(Arc<ManagedConnection<C>>, Option<u16>)> {
+    pub(in crate::topology) fn markers(&self) -> Vec<(Arc<ManagedConnection>, Option<u16>)> {
         let owners = self.slots().owners();
         let markers = owners.iter().filter_map(|address| {
             let slot = self.slots().lowest_slot(address)?;

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use lock_core::backend::BackendError;
 
 use crate::connect::endpoint::Address;
-use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::is_rejected_with;
 use crate::errors::server_error::is_cluster_down;
@@ -15,9 +14,9 @@ use crate::topology::connection::{ManagedConnection, OpenConnection};
 use crate::topology::opening::open_for_request;
 
 /// A node, and its health according to the last requests.
-pub(super) struct Node<C: Client> {
+pub(super) struct Node {
     pub(super) address: Address,
-    pub(super) connection: Arc<ManagedConnection<C>>,
+    pub(super) connection: Arc<ManagedConnection>,
     /// Whether the last attempt to connect worked and no request has failed since.
     pub(super) connected: AtomicBool,
     /// Whether the last request got no response. Another node may have taken over its slots.
@@ -35,8 +34,8 @@ pub(super) enum Wait {
     Connect,
 }
 
-impl<C: Client> Node<C> {
-    pub(super) async fn open(&self, wait: Wait) -> Result<Arc<OpenConnection<C>>, BackendError> {
+impl Node {
+    pub(super) async fn open(&self, wait: Wait) -> Result<Arc<OpenConnection>, BackendError> {
         let open = match wait {
             Wait::Request => open_for_request(&self.connection).await,
             Wait::Connect => self.connection.open().await,
@@ -47,13 +46,13 @@ impl<C: Client> Node<C> {
 }
 
 /// A request to a node that has no response yet. If it never gets one, the node becomes suspect.
-pub(super) struct PendingNode<'a, C: Client> {
-    node: &'a Node<C>,
+pub(super) struct PendingNode<'a> {
+    node: &'a Node,
     demotions: u32,
 }
 
-impl<'a, C: Client> PendingNode<'a, C> {
-    pub(super) fn new(node: &'a Node<C>) -> Self {
+impl<'a> PendingNode<'a> {
+    pub(super) fn new(node: &'a Node) -> Self {
         let demotions = node.demotions.load(Ordering::Relaxed);
         Self { node, demotions }
     }
@@ -94,7 +93,7 @@ impl<'a, C: Client> PendingNode<'a, C> {
     }
 }
 
-impl<C: Client> Drop for PendingNode<'_, C> {
+impl Drop for PendingNode<'_> {
     fn drop(&mut self) {
         self.node.suspect.store(true, Ordering::Relaxed);
         self.node.connected.store(false, Ordering::Relaxed);

@@ -14,7 +14,6 @@ use tokio::sync::OnceCell;
 use super::pending::PendingReply;
 use super::probe::Probe;
 use super::{ManagedConnection, OpenConnection};
-use crate::driver::{Client, Connection as _};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::reply::Reply;
@@ -60,12 +59,12 @@ pub(super) struct Inspection {
 
 type Request = BoxFuture<'static, Result<Report, Failure>>;
 
-impl<C: Client> ManagedConnection<C> {
+impl ManagedConnection {
     /// Fails if the attempt must not be sent over `open`. `is_asking` means that a cluster node
     /// serves the key only after `ASKING`.
     pub(in crate::topology) async fn admit(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<(), Failure> {
@@ -104,7 +103,7 @@ impl<C: Client> ManagedConnection<C> {
 
     async fn decide(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<Decision, Failure> {
@@ -138,7 +137,7 @@ impl<C: Client> ManagedConnection<C> {
 
     async fn decide_anew(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<Decision, Failure> {
@@ -163,7 +162,7 @@ impl<C: Client> ManagedConnection<C> {
     /// Asks the server for its facts, or shares the request of a concurrent attempt.
     pub(in crate::topology) async fn inspect(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         attempting: Attempting<'_>,
         is_asking: bool,
     ) -> Result<Report, Failure> {
@@ -197,7 +196,7 @@ impl<C: Client> ManagedConnection<C> {
 
     async fn wait_for_report(
         &self,
-        open: &Arc<OpenConnection<C>>,
+        open: &Arc<OpenConnection>,
         request: Shared<Request>,
     ) -> Result<Report, Failure> {
         let pending = PendingReply::new(self, open, None);
@@ -212,14 +211,10 @@ impl<C: Client> ManagedConnection<C> {
 }
 
 /// Returns a request that runs `probe`, and records its report for later attempts.
-fn request<C: Client>(
-    open: Arc<OpenConnection<C>>,
-    probe: Probe<C>,
-    marker: Option<MarkerId>,
-) -> Shared<Request> {
+fn request(open: Arc<OpenConnection>, probe: Probe, marker: Option<MarkerId>) -> Shared<Request> {
     let request = async move {
         let is_unstable = &open.inspection.is_unstable;
-        let report = probe.run(&open.connection, is_unstable).await?;
+        let report = probe.run(&*open.connection, is_unstable).await?;
         if probe.is_conclusive(&report) {
             lock(&open.inspection.admission).record(marker, &report);
         }

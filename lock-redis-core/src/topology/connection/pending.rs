@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use lock_core::backend::{BackendError, Moment, kit};
 
 use super::{ManagedConnection, OpenConnection};
-use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::is_rejected_with;
 use crate::errors::server_error::is_missing_permission;
@@ -15,11 +14,11 @@ use crate::topology::server::Server;
 
 /// A request that has no reply yet. Dropping it counts as a missing reply, even if the caller gave
 /// up.
-pub(super) struct PendingReply<'a, C: Client> {
-    managed: &'a ManagedConnection<C>,
-    open: &'a Arc<OpenConnection<C>>,
+pub(super) struct PendingReply<'a> {
+    managed: &'a ManagedConnection,
+    open: &'a Arc<OpenConnection>,
     /// `None` once the request is finished.
-    reply: Option<kit::PendingReply<'a, Server<C>>>,
+    reply: Option<kit::PendingReply<'a, Server>>,
     /// Whether there was no reply since a long idle period.
     pub(super) after_pause: bool,
     /// How the request fails if its connection is replaced before the reply.
@@ -28,10 +27,10 @@ pub(super) struct PendingReply<'a, C: Client> {
     is_answered: Option<&'a AtomicBool>,
 }
 
-impl<'a, C: Client> PendingReply<'a, C> {
+impl<'a> PendingReply<'a> {
     pub(super) fn new(
-        managed: &'a ManagedConnection<C>,
-        open: &'a Arc<OpenConnection<C>>,
+        managed: &'a ManagedConnection,
+        open: &'a Arc<OpenConnection>,
         is_answered: Option<&'a AtomicBool>,
     ) -> Self {
         let since = Moment::now();
@@ -95,7 +94,7 @@ impl<'a, C: Client> PendingReply<'a, C> {
     }
 }
 
-impl<C: Client> Drop for PendingReply<'_, C> {
+impl Drop for PendingReply<'_> {
     fn drop(&mut self) {
         let is_answered = self.is_answered;
         if is_answered.is_some_and(|is_answered| is_answered.load(Ordering::Relaxed))

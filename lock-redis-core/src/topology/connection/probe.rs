@@ -6,7 +6,7 @@ use lock_core::backend::{LockKey, Moment};
 use tokio::sync::OnceCell;
 
 use super::Attempting;
-use crate::driver::{Client, Connection};
+use crate::driver::Connection;
 use crate::errors::failure::Failure;
 use crate::locks::scripts;
 use crate::reply::Reply;
@@ -16,8 +16,8 @@ use crate::topology::marker::{Coverage, Marker};
 use crate::topology::server::Server;
 
 /// An inspection that owns its values, because it can outlive the attempt that has begun it.
-pub(super) struct Probe<C: Client> {
-    server: Server<C>,
+pub(super) struct Probe {
+    server: Server,
     key: Option<LockKey>,
     marker: Option<Marker>,
     is_native: bool,
@@ -35,8 +35,8 @@ pub(crate) fn facts_command(key: Option<&str>, is_native: bool) -> Vec<&str> {
     }
 }
 
-impl<C: Client> Probe<C> {
-    pub(super) fn new(server: &Server<C>, attempting: Attempting<'_>, is_asking: bool) -> Self {
+impl Probe {
+    pub(super) fn new(server: &Server, attempting: Attempting<'_>, is_asking: bool) -> Self {
         let marker = attempting.key.zip(attempting.recovery);
         let slots = [attempting.marker_slot, attempting.former_slot];
         Self {
@@ -51,7 +51,7 @@ impl<C: Client> Probe<C> {
     /// `is_unstable` keeps the result of the connection's only check of the server's identity.
     pub(super) async fn run(
         &self,
-        connection: &C::Connection,
+        connection: &dyn Connection,
         is_unstable: &OnceCell<bool>,
     ) -> Result<Report, Failure> {
         let coverage = match &self.marker {
@@ -87,7 +87,7 @@ impl<C: Client> Probe<C> {
         self.key.is_some() || !report.facts.is_from_rejection
     }
 
-    async fn read_facts(&self, connection: &C::Connection) -> Result<Facts, Failure> {
+    async fn read_facts(&self, connection: &dyn Connection) -> Result<Facts, Failure> {
         let key = self.key.as_ref().map(LockKey::as_str);
         let mut commands = Vec::from_iter(self.is_asking.then(|| vec!["ASKING"]));
         commands.push(facts_command(key, self.is_native));
@@ -104,7 +104,7 @@ impl<C: Client> Probe<C> {
     async fn update(
         &self,
         marker: &Marker,
-        connection: &C::Connection,
+        connection: &dyn Connection,
         is_unstable: &OnceCell<bool>,
     ) -> Result<Report, Failure> {
         let command = marker.command();

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::connect::dial::connect;
 use crate::connect::endpoint::{Address, Endpoint};
-use crate::driver::{Client, Connection};
+use crate::driver::Connection;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::reply::Reply;
 
@@ -15,18 +15,18 @@ use crate::reply::Reply;
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// The sentinels to query, and the name under which they monitor the primary.
-pub(super) struct SentinelQuery<C: Client> {
-    pub(super) sentinels: Vec<Endpoint<C::Settings>>,
+pub(super) struct SentinelQuery {
+    pub(super) sentinels: Vec<Endpoint>,
     pub(super) name: String,
 }
 
-impl<C: Client> SentinelQuery<C> {
+impl SentinelQuery {
     /// Queries `sentinel` over `connection`, or over a new one. Stores the connection in
     /// `connection` if it works.
     pub(super) async fn ask(
         &self,
-        sentinel: &Endpoint<C::Settings>,
-        connection: &mut Option<C::Connection>,
+        sentinel: &Endpoint,
+        connection: &mut Option<Box<dyn Connection>>,
     ) -> Result<Address, Failure> {
         let ask = async {
             let open = match connection.take() {
@@ -36,7 +36,7 @@ impl<C: Client> SentinelQuery<C> {
                     // A client library may apply the connect timeout itself.
                     let mut patient = sentinel.clone();
                     (patient.connect_timeout, patient.connection_wait) = (limit, limit);
-                    let Ok(connected) = timeout(limit, connect::<C>(&patient)).await else {
+                    let Ok(connected) = timeout(limit, connect(&patient)).await else {
                         return Ok(None);
                     };
                     connected?.0

@@ -16,7 +16,6 @@ use tokio::sync::watch;
 use super::query::{SentinelQuery, no_answer};
 use super::votes::Votes;
 use crate::connect::endpoint::{Address, Endpoint};
-use crate::driver::Client;
 use crate::errors::failure::{Failure, FailureKind};
 
 /// The delay between two queries to a sentinel.
@@ -26,16 +25,16 @@ const PAUSE: Duration = Duration::from_millis(250);
 const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(750);
 
 /// Starts the task. The task ends when this and all its [`Switch`]es are dropped.
-pub(super) struct Watcher<C: Client> {
-    state: Arc<State<C>>,
+pub(super) struct Watcher {
+    state: Arc<State>,
     _keeps_task: watch::Receiver<Vec<Address>>,
     /// The process that runs the task, or 0. A forked child needs a task of its own.
     process: AtomicU32,
 }
 
 /// What the task shares with the callers that connect.
-struct State<C: Client> {
-    query: SentinelQuery<C>,
+struct State {
+    query: SentinelQuery,
     votes: watch::Sender<Votes>,
     /// The servers that most sentinels last reported: see [`Votes::leaders`]. Changed only while
     /// `votes` is locked.
@@ -46,8 +45,8 @@ struct State<C: Client> {
 #[derive(Clone)]
 pub(crate) struct Switch(watch::Receiver<Vec<Address>>);
 
-impl<C: Client> Watcher<C> {
-    pub(super) fn new(query: SentinelQuery<C>) -> Self {
+impl Watcher {
+    pub(super) fn new(query: SentinelQuery) -> Self {
         let (leaders, _keeps_task) = watch::channel(Vec::new());
         let votes = watch::Sender::new(Votes::new(query.sentinels.len()));
         Self {
@@ -61,7 +60,7 @@ impl<C: Client> Watcher<C> {
         }
     }
 
-    pub(super) fn query(&self) -> &SentinelQuery<C> {
+    pub(super) fn query(&self) -> &SentinelQuery {
         &self.state.query
     }
 
@@ -114,7 +113,7 @@ impl Switch {
     }
 }
 
-impl<C: Client> State<C> {
+impl State {
     async fn leaders(&self, patience: Duration) -> Result<(Vec<Address>, Switch), Failure> {
         let has_leaders = || !self.leaders.borrow().is_empty();
         let mut changes = self.votes.subscribe();
@@ -149,7 +148,7 @@ impl<C: Client> State<C> {
         }
     }
 
-    async fn poll(&self, index: usize, sentinel: &Endpoint<C::Settings>) {
+    async fn poll(&self, index: usize, sentinel: &Endpoint) {
         let (mut connection, mut has_failed) = (None, false);
         loop {
             let (was_connected, period) = (connection.is_some(), self.votes.borrow().period());

@@ -1,15 +1,15 @@
 use std::future::pending;
 use std::sync::Mutex;
 
-use futures_util::stream::BoxStream;
+use async_trait::async_trait;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::*;
 use crate::connect::server_url::{Target, parse};
 use crate::connect::settings::{DEFAULT_CONNECT_TIMEOUT, Settings};
-use crate::driver::{ChannelKind, Connection, Event, Subscriber};
-use crate::reply::Reply;
+use crate::driver::{ChannelKind, Client, Connection, Subscription};
+use crate::reply::{Replies, Reply};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -34,34 +34,30 @@ impl Sentinel {
     }
 }
 
+#[async_trait]
 impl Client for Sentinel {
-    type Settings = Self;
-    type Connection = Self;
-    type Subscriber = Self;
+    fn feature(&self) -> &'static str {
+        ""
+    }
 
-    const FEATURE: &'static str = "";
-    const HAS_TLS: bool = false;
-
-    fn has_certificates(_: &Self) -> bool {
+    fn has_tls(&self) -> bool {
         false
     }
 
-    async fn connect(server: &Endpoint<Self>) -> Result<Self, Failure> {
+    async fn connect(&self, _: &Endpoint) -> Result<Box<dyn Connection>, Failure> {
         // TCP, TLS 1.2, and the three commands of fred.
         for _ in 0..6 {
-            server.library.round_trip().await?;
+            self.round_trip().await?;
         }
-        Ok(server.library.clone())
+        Ok(Box::new(self.clone()))
     }
 
-    async fn subscriber(
-        _: &Endpoint<Self>,
-        _: ChannelKind,
-    ) -> Result<(Self, BoxStream<'static, Event>), Failure> {
+    async fn subscriber(&self, _: &Endpoint, _: ChannelKind) -> Result<Subscription, Failure> {
         pending().await
     }
 }
 
+#[async_trait]
 impl Connection for Sentinel {
     fn is_closed(&self) -> bool {
         false
@@ -72,21 +68,7 @@ impl Connection for Sentinel {
         Ok(Reply::List(address.map(|it| Reply::Text(it.into())).into()))
     }
 
-    async fn send_all(&self, _: &[Vec<&str>]) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        pending().await
-    }
-}
-
-impl Subscriber for Sentinel {
-    async fn subscribe(&self, _: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
-        pending().await
-    }
-
-    async fn unsubscribe(&self, _: &[String]) -> Result<Vec<Result<(), Failure>>, Failure> {
-        pending().await
-    }
-
-    async fn ping(&self) -> Result<Result<(), Failure>, Failure> {
+    async fn send_all(&self, _: &[Vec<&str>]) -> Result<Replies, Failure> {
         pending().await
     }
 }
@@ -94,17 +76,14 @@ impl Subscriber for Sentinel {
 /// Three sentinels, and a client of them with the default timeouts.
 struct Stage {
     sentinels: [Sentinel; 3],
-    watcher: Watcher<Sentinel>,
+    watcher: Watcher,
 }
 
 impl Stage {
     fn start(ports: [u16; 3], distance: Duration) -> Self {
         let sentinels = <[Sentinel; 3]>::default();
         let endpoints = sentinels.iter().filter_map(|sentinel| {
-            let settings = Settings {
-                library: sentinel.clone(),
-                ..Settings::default()
-            };
+            let settings = Settings::new(Arc::new(sentinel.clone()));
             match parse("redis://127.0.0.1", &settings) {
                 Ok(Target::Server(endpoint)) => Some(endpoint),
                 _ => None,

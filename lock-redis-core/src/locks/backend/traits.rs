@@ -1,0 +1,105 @@
+//! The traits of lock-core. Each method leads to the module that has its code.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use lock_core::Holder;
+use lock_core::backend::force::{
+    Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
+};
+use lock_core::backend::{
+    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
+    RenewRequest, Role, Wakeups,
+};
+
+use super::Backend;
+
+#[async_trait]
+impl LockBackend for Backend {
+    async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
+        self.attempt(request).await
+    }
+
+    async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        self.renew_all(renewals).await
+    }
+
+    async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+        self.release_entry(key, owner).await
+    }
+
+    async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+        self.read_holder_unless_evicting(key).await
+    }
+
+    async fn inspect_all(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.details(key).await
+    }
+
+    fn capabilities(&self) -> Capabilities {
+        Capabilities::new()
+            .with_fencing(!self.is_native())
+            .with_wakeups(self.wakeups.is_some())
+            .with_hand_over(true)
+            .with_any_ttl(!self.is_native())
+            .with_survives_restart(self.survives_restart)
+            .with_any_runtime(true)
+            .with_order(self.is_ordered())
+            .with_unqueued_waiters(true)
+            .with_shared(self.has_clock())
+            .with_counted(self.has_clock())
+            .with_batched_reads(!self.is_native())
+            .with_role(!self.is_native())
+    }
+
+    fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+        self.wakeups.as_ref()?;
+        Some(Arc::new(self.clone()))
+    }
+
+    fn address(&self) -> Option<String> {
+        Some(self.deployment.to_string())
+    }
+
+    async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
+        self.read_role(key).await
+    }
+}
+
+#[async_trait]
+impl ForceRelease for Backend {
+    async fn force_release(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
+        self.force(key).await
+    }
+
+    async fn force_release_if(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.force_if(key, condition).await
+    }
+
+    async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
+        self.read_details(key).await
+    }
+
+    async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
+        self.diagnose_all(key).await
+    }
+
+    async fn list(
+        &self,
+        prefix: &str,
+        at_most: usize,
+    ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
+        self.find_locks(prefix, at_most).await
+    }
+
+    async fn list_jobs(&self, prefix: &str, at_most: usize) -> Result<Vec<LockKey>, BackendError> {
+        self.find_jobs(prefix, at_most).await
+    }
+}
