@@ -9,8 +9,8 @@ use async_trait::async_trait;
 use crate::connect::endpoint::Endpoint;
 use crate::driver::{ChannelKind, Client, Connection, Subscription};
 use crate::errors::failure::{Failure, FailureKind};
-use crate::locks::scripts;
 use crate::reply::{Replies, Reply};
+use crate::scripts;
 
 /// Clones share their state.
 #[derive(Clone, Default)]

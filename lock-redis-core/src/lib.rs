@@ -8,8 +8,8 @@
 //!
 //! | Question | Answer |
 //! |---|---|
-//! | How is a lock acquired, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. `batches.rs` batches concurrent requests into one script. `locks/scripts/` says which parts in `locks/lua/` make a script. |
-//! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each waiter at the front of the queue for which the lock has room (`admit` in `locks/lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
+//! | How is a lock acquired, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. `batches.rs` batches concurrent requests into one script. `scripts/` says which parts in `lua/` make a script. |
+//! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each waiter at the front of the queue for which the lock has room (`admit` in `lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
 //! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core retries based on that kind. |
 //! | When is a request retried? | `may_be_repeated` in `topology/repetition.rs` decides. |
 //! | Why does a server get no attempt? | `topology/connection/inspection.rs` reads the facts of the server behind each connection, and `topology/admission.rs` decides. |
@@ -22,6 +22,7 @@
 //! | `locks/` | the lock operations, with scripts or native commands, and the names of their keys |
 //! | `wakeups/` | subscriptions, and waking waiters |
 //! | `topology/` | one server, Sentinel or a cluster: which server gets a request, over which connection |
+//! | `scripts/`, `lua/` | the scripts, and the parts of which they consist |
 //! | `connect/` | URLs and endpoints, and opening one connection |
 //! | `driver`, `reply` | the traits that a client library implements, and the replies that it returns |
 //! | `errors/` | what a failure means, and the errors that callers see |
@@ -42,6 +43,7 @@ mod locks;
 pub mod prefix;
 mod public_types;
 mod reply;
+mod scripts;
 mod topology;
 mod wakeups;
 

@@ -10,8 +10,8 @@ use lock_core::fencing::FencingToken;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
+use crate::scripts::{self, Script};
 
 const CHECK_THE_KEY: &str = "check the key and its prefix, or call `force_release_if` with \
     `deletes_data` to delete the value";

@@ -64,7 +64,6 @@
 //! `try_set_nx` in `backend/requests.rs` sends a plain `SET NX PX`. `native.rs` acquires with that
 //! command too, and takes over, renews and releases with commands that compare the owner (`IFEQ`).
 
-pub(crate) mod arguments;
 pub(crate) mod backend;
 pub(crate) mod busy;
 pub(crate) mod force;
@@ -75,4 +74,3 @@ pub(crate) mod replicas;
 #[cfg(test)]
 mod resend_tests;
 pub(crate) mod script_reply;
-pub(crate) mod scripts;

@@ -21,9 +21,9 @@ use tokio::runtime::Handle;
 
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
-use crate::locks::arguments::milliseconds;
 use crate::locks::busy::busy;
 use crate::reply::Reply;
+use crate::scripts::arguments::milliseconds;
 use crate::topology::connection::Attempting;
 use crate::topology::{Deployment, Dispatch};
 

@@ -13,7 +13,7 @@ use crate::builder::{Builder, Servers};
 use crate::errors::failure::FailureKind;
 use crate::fake_server::FakeServer;
 use crate::locks::backend::Backend;
-use crate::locks::scripts;
+use crate::scripts;
 
 const TTL: Duration = Duration::from_secs(30);
 

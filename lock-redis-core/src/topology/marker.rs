@@ -17,9 +17,9 @@ use super::facts::{Eviction, Facts, Identity};
 use super::slots::tag_in_slot;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{is_refusal, kind_if_not_applied, without_script_position};
-use crate::locks::arguments::milliseconds;
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
+use crate::scripts::arguments::milliseconds;
 
 /// A backend's setting, and the servers that it has seen. Clones share that memory.
 #[derive(Debug, Clone)]

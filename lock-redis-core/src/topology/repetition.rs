@@ -13,8 +13,8 @@
 //! | force | can take the lock from the next holder: never retried |
 
 use crate::errors::failure::{Failure, FailureKind};
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
 
 /// The argument with which a renewal may shorten an entry.
 pub(crate) const SHORTENS: &str = "1";

@@ -19,7 +19,7 @@ pub(super) fn stop_repeated_release(command: &[&str], failure: Failure) -> Failu
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::locks::scripts;
+    use crate::scripts;
 
     #[test]
     fn only_a_release_that_was_sent_twice_is_not_redirected() {

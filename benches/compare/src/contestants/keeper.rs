@@ -28,7 +28,7 @@ script!(
 script!(
     RENEW_ALL,
     lua!(
-        "../../../../lock-redis-core/src/locks/lua",
+        "../../../../lock-redis-core/src/lua",
         "constants",
         "prelude",
         "renew"

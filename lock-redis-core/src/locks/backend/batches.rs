@@ -18,10 +18,10 @@ use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey
 use super::Backend;
 use super::renewals::BY_SLOT;
 use crate::errors::failure::Failure;
-use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts;
+use crate::scripts;
+use crate::scripts::arguments::milliseconds;
 use crate::topology::connection::Attempting;
 use crate::topology::marker::MarkerId;
 

@@ -13,8 +13,8 @@ use super::queue::from_limit;
 use super::reads::Read;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::{ScriptReply, is_ours};
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
 
 impl Backend {
     /// See [`ForceRelease::details`](lock_core::ForceRelease::details).

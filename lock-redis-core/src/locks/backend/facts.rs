@@ -6,8 +6,8 @@ use lock_core::backend::{BackendError, LockKey, Role};
 
 use super::Backend;
 use crate::errors::{reports_demotion, unexpected_reply};
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
 use crate::topology::connection::facts_command;
 use crate::topology::facts::{Eviction, Facts};
 

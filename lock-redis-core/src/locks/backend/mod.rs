@@ -20,11 +20,11 @@ use std::time::Duration;
 use lock_core::backend::kit::{PerRuntime, RecoveryPause, boxed};
 use lock_core::backend::{BackendError, LockKey, Moment};
 
-use crate::locks::arguments::milliseconds;
 use crate::locks::keys;
 use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
-use crate::locks::scripts;
+use crate::scripts;
+use crate::scripts::arguments::milliseconds;
 use crate::topology::Deployment;
 use crate::topology::connection::Attempting;
 use crate::topology::marker::Recovery;

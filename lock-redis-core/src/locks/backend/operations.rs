@@ -14,12 +14,12 @@ use super::Backend;
 use super::queue::{QueuedWaiter, limit_of};
 use super::reads::Read;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
-use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::busy::busy;
 use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts;
+use crate::scripts;
+use crate::scripts::arguments::{argument, milliseconds};
 use crate::wakeups::Parking;
 
 /// A batched request does not talk to the server itself. The futures that do are boxed, because

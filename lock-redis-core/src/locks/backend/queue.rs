@@ -14,11 +14,11 @@ use tokio::runtime::Handle;
 use super::Backend;
 use super::requests::after_refusal;
 use crate::errors::unexpected_reply;
-use crate::locks::arguments::argument;
 use crate::locks::keys;
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts::{self, Script};
 use crate::reply::Reply;
+use crate::scripts::arguments::argument;
+use crate::scripts::{self, Script};
 use crate::topology::connection::Attempting;
 
 /// The holder limit that the scripts use for readers.

@@ -12,8 +12,8 @@ use lock_core::backend::{BackendError, LockKey};
 use super::Backend;
 use crate::errors::unexpected_reply;
 use crate::locks::keys::Names;
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
 
 /// The open batches of reads, by kind and slot. A reply of `None` means that the read must be sent
 /// alone.

@@ -12,10 +12,10 @@ use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership, Ren
 use super::Backend;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::unexpected_reply;
-use crate::locks::arguments::milliseconds;
 use crate::locks::keys::{Names, check_prefix};
 use crate::locks::script_reply::ScriptReply;
-use crate::locks::scripts;
+use crate::scripts;
+use crate::scripts::arguments::milliseconds;
 use crate::topology::repetition::SHORTENS;
 use crate::topology::slot;
 

@@ -7,10 +7,10 @@ use lock_core::backend::{AcquireRequest, BackendError, LockKey};
 
 use super::Backend;
 use crate::errors::failure::{Failure, after_earlier_copy};
-use crate::locks::arguments::{argument, milliseconds};
 use crate::locks::keys;
-use crate::locks::scripts::Script;
 use crate::reply::Reply;
+use crate::scripts::Script;
+use crate::scripts::arguments::{argument, milliseconds};
 use crate::topology::Dispatch;
 use crate::topology::connection::{Attempting, not_sent};
 

@@ -10,8 +10,8 @@ use tokio::sync::watch;
 use super::Granted;
 use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
-use crate::locks::scripts;
 use crate::reply::Reply;
+use crate::scripts;
 use crate::topology::{Deployment, Dispatch};
 
 /// How many grants share one `WAIT`. The server runs their writes in about ten milliseconds.

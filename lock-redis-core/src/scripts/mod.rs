@@ -5,6 +5,7 @@
 //! `Sets` lists the variables of earlier parts that it assigns, and the variables that it defines
 //! for later parts. A test checks both lists.
 
+pub(crate) mod arguments;
 #[cfg(test)]
 mod tests;
 
