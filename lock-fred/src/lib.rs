@@ -91,9 +91,6 @@ impl FredBackend {
     /// ```
     #[must_use]
     pub fn from_config(config: Config) -> Self {
-        Self(lock_redis_core::Backend::managed(
-            client::deployment(config),
-            DEFAULT_SUBSCRIPTIONS_AT_MOST,
-        ))
+        Self(lock_redis_core::Backend::new(client::deployment(config)))
     }
 }

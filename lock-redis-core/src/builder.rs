@@ -22,8 +22,6 @@ pub struct Builder {
     pub settings: Settings,
     /// How many replicas must acknowledge a grant before it counts.
     pub min_replicas: u16,
-    /// Whether to send native commands instead of scripts.
-    pub native: bool,
     /// Whether the server's data survives a restart.
     pub survives_restart: bool,
     /// Whether to take locks on a server that may evict them.
@@ -62,7 +60,6 @@ impl Builder {
             servers,
             settings: Settings::new(client),
             min_replicas: 0,
-            native: false,
             survives_restart: false,
             allows_eviction: false,
             recovery_pause: None,
@@ -96,7 +93,7 @@ impl Builder {
                 "the response timeout must be greater than zero",
             ));
         }
-        if self.native && self.min_replicas > 0 {
+        if self.settings.is_native && self.min_replicas > 0 {
             return Err(BackendError::new(
                 BackendErrorKind::Unsupported,
                 "`with_replicas` cannot be combined with `with_native_commands`, because waiting \
@@ -110,7 +107,7 @@ impl Builder {
             }
             Servers::Cluster(nodes) => Deployment::from_cluster_urls(nodes, &self.settings),
         };
-        let mut backend = Backend::managed(deployment?, self.settings.max_subscriptions)
+        let mut backend = Backend::new(deployment?)
             .with_replicas(self.min_replicas)
             .with_survives_restart(self.survives_restart);
         if self.allows_eviction {
@@ -118,9 +115,6 @@ impl Builder {
         }
         if let Some(length) = self.recovery_pause {
             backend = backend.with_recovery_pause(length);
-        }
-        if self.native {
-            backend = backend.with_native_commands();
         }
         Ok(backend)
     }

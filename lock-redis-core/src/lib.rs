@@ -11,7 +11,8 @@
 //! | How is a lock acquired, renewed or released? | `operations.rs` and `renewals.rs` in `locks/backend/` send one script for each. `batches.rs` batches concurrent requests into one script. `scripts/` says which parts in `lua/` make a script. |
 //! | How does a waiter learn that the lock is free? | The script of a release publishes a message for each waiter at the front of the queue for which the lock has room (`admit` in `lua/queue.lua`), or for all waiters if there is no queue. A task in `wakeups/subscriptions.rs` receives it. |
 //! | Why is my Redis error not retried? | `errors/server_error.rs` knows which of the server's error codes are permanent, and `errors/mod.rs` chooses the [`BackendErrorKind`](lock_core::BackendErrorKind). lock-core retries based on that kind. |
-//! | When is a request retried? | `may_be_repeated` in `topology/repetition.rs` decides. |
+//! | Which way does a request take? | `topology/sending.rs` passes it to `topology/connection/sending.rs`, in a cluster through `topology/cluster/routing.rs`. |
+//! | When is a request resent? | Each `Request` has a rule from `topology/resend.rs`. `locks/resend_tests.rs` lists them. |
 //! | Why does a server get no attempt? | `topology/connection/inspection.rs` reads the facts of the server behind each connection, and `topology/admission.rs` decides. |
 //! | Which server is the primary behind Sentinel? | `topology/sentinel/watcher.rs` polls the sentinels, and `votes.rs` counts their votes. |
 //! | What is the difference between the two client libraries? | `driver.rs` has the traits that `lock-redis` and `lock-fred` implement. |

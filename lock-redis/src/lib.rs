@@ -79,9 +79,6 @@ impl RedisBackend {
     #[must_use]
     pub fn from_client(client: redis::Client) -> Self {
         let server = lock_redis_core::Deployment::from_endpoint(client::endpoint(&client));
-        Self(lock_redis_core::Backend::managed(
-            server,
-            DEFAULT_SUBSCRIPTIONS_AT_MOST,
-        ))
+        Self(lock_redis_core::Backend::new(server))
     }
 }

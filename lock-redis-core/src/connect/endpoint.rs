@@ -51,6 +51,8 @@ pub struct Endpoint {
     pub allow_eviction: bool,
     /// The recovery pause that the URL sets.
     pub recovery_pause: Option<RecoveryPause>,
+    /// Whether the backend sends native commands instead of scripts.
+    pub is_native: bool,
     /// Whether the connection is encrypted.
     pub tls: bool,
     /// The certificate files in the URL. `None` without TLS, and for the application's client.
@@ -69,6 +71,8 @@ pub struct Endpoint {
     pub response_timeout: Duration,
     /// How long the reply of a sentinel may take.
     pub probe_timeout: Duration,
+    /// The maximum number of concurrent subscriptions of the backend.
+    pub max_subscriptions: usize,
     /// The client library, with its own settings.
     pub client: Arc<dyn Client>,
 }
@@ -134,6 +138,7 @@ impl Endpoint {
             may_fall_back: false,
             allow_eviction: false,
             recovery_pause: None,
+            is_native: settings.is_native,
             tls: false,
             tls_files: None,
             connect_timeout: settings.connect_timeout,
@@ -142,6 +147,7 @@ impl Endpoint {
             connection_wait: settings.connection_wait,
             response_timeout: settings.response_timeout,
             probe_timeout: settings.probe_timeout,
+            max_subscriptions: settings.max_subscriptions,
             client: Arc::clone(&settings.client),
         }
     }

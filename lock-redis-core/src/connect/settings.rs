@@ -48,6 +48,8 @@ pub struct Settings {
     pub probe_timeout: Duration,
     /// The maximum number of concurrent subscriptions.
     pub max_subscriptions: usize,
+    /// Whether to send native commands instead of scripts.
+    pub is_native: bool,
     /// Resolves the host names of servers.
     pub resolver: Resolver,
     /// A callback that returns the user and password for each new connection.
@@ -66,6 +68,7 @@ impl Settings {
             response_timeout: DEFAULT_RESPONSE_TIMEOUT,
             probe_timeout: DEFAULT_PROBE_TIMEOUT,
             max_subscriptions: DEFAULT_SUBSCRIPTIONS_AT_MOST,
+            is_native: false,
             resolver: Resolver::default(),
             credentials: None,
             client,

@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 
 use lock_core::backend::kit::Quoted;
-use lock_core::backend::{BackendError, BackendErrorCause};
+use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 
 use crate::errors::server_error::{self, code};
 use crate::reply::Reply;
@@ -17,7 +17,10 @@ pub struct Failure {
     /// What the user can do, or empty. It is apart from `text`, which errors truncate.
     advice: Box<str>,
     source: Option<Arc<dyn Error + Send + Sync>>,
+    /// The error from which this failure was converted. lock-core receives it unchanged.
+    original: Option<Arc<BackendError>>,
     may_be_resent: bool,
+    follows_idle_period: bool,
     has_new_credentials: bool,
     cause: Option<BackendErrorCause>,
 }
@@ -58,21 +61,21 @@ impl Failure {
             text: text.into(),
             advice: Box::default(),
             source: None,
+            original: None,
             may_be_resent: false,
+            follows_idle_period: false,
             has_new_credentials: false,
             cause: None,
         }
     }
 
-    /// Wraps the error of a recovery pause, which lock-core must receive unchanged.
+    /// Wraps the error of a recovery pause.
     pub(crate) fn paused(error: BackendError) -> Self {
-        Self::new(FailureKind::Paused, error.summary()).with_source(error)
+        Self::from(error).with_kind(FailureKind::Paused)
     }
 
-    /// The error of a [`paused`](Self::paused) failure.
-    pub(crate) fn pause(&self) -> Option<&BackendError> {
-        let source = self.source().filter(|_| self.kind == FailureKind::Paused);
-        source?.downcast_ref()
+    pub(crate) fn original(&self) -> Option<&BackendError> {
+        self.original.as_deref()
     }
 
     /// Adds the client library's error as the source. That error must not print the contents of a
@@ -90,6 +93,12 @@ impl Failure {
         self
     }
 
+    /// Records that there was no reply between a long idle period and the request.
+    pub(crate) const fn after_idle_period(mut self) -> Self {
+        self.follows_idle_period = true;
+        self
+    }
+
     /// Marks that the next connection attempt gets its credentials from the application, so they
     /// may be different.
     pub(crate) const fn with_new_credentials(mut self) -> Self {
@@ -102,7 +111,6 @@ impl Failure {
         self
     }
 
-    /// Keeps the cause of the error from which this failure was converted.
     pub(crate) const fn with_cause(mut self, cause: Option<BackendErrorCause>) -> Self {
         self.cause = cause;
         self
@@ -162,6 +170,10 @@ impl Failure {
 
     pub(crate) const fn may_be_resent(&self) -> bool {
         self.may_be_resent
+    }
+
+    pub(crate) const fn follows_idle_period(&self) -> bool {
+        self.follows_idle_period
     }
 
     pub(crate) const fn has_new_credentials(&self) -> bool {
@@ -257,6 +269,11 @@ impl Failure {
         self.has_code("NOAUTH")
     }
 
+    /// Whether the request was not run only because its connection is closed or logged out.
+    pub(crate) fn was_not_run(&self) -> bool {
+        self.kind == FailureKind::NotSent || self.is_logged_out()
+    }
+
     /// Whether the server's certificate is for another name. Both client libraries report this
     /// rustls error only as text.
     pub(crate) fn is_name_mismatch(&self) -> bool {
@@ -320,6 +337,23 @@ impl Failure {
                 FailureKind::Config | FailureKind::Rejected => true,
                 _ => false,
             }
+    }
+}
+
+/// For an error that stopped a request before it was sent, such as a failure to connect.
+impl From<BackendError> for Failure {
+    fn from(error: BackendError) -> Self {
+        let text = error.summary();
+        let text = text.strip_prefix("cannot connect to ").unwrap_or(text);
+        let kind = match error.kind() {
+            BackendErrorKind::Permanent => FailureKind::Rejected,
+            _ => FailureKind::NotSent,
+        };
+        let mut failure = Self::new(kind, text)
+            .with_cause(error.known_cause())
+            .with_advice(error.advice().unwrap_or_default());
+        failure.original = Some(Arc::new(error));
+        failure
     }
 }
 

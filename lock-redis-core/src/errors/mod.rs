@@ -99,16 +99,15 @@ pub(crate) fn request_to_single_server_failed(failure: &Failure) -> BackendError
     }
 }
 
-/// The error for a request that failed after it was passed to a connection.
+/// The error for a failed request.
 pub(crate) fn request_failed(failure: &Failure) -> BackendError {
     use BackendErrorKind::{Permanent, Transient, Unknown};
-    if let Some(pause) = failure.pause() {
-        let kind = if failure.may_be_resent() {
-            Unknown
-        } else {
-            Transient
-        };
-        return pause.clone().with_kind(kind);
+    match failure.original() {
+        Some(error) if !failure.may_be_resent() => return error.clone(),
+        Some(pause) if failure.kind() == FailureKind::Paused => {
+            return pause.clone().with_kind(Unknown);
+        }
+        _ => {}
     }
     let text = sanitize(failure.text());
     let about_credentials = failure.is_about_credentials();

@@ -168,3 +168,15 @@ fn the_servers_text_is_one_short_line() {
     assert!(text.len() <= MAX_SERVER_TEXT, "{text}");
     assert!(!text.contains('\n'), "{text}");
 }
+
+#[test]
+fn an_error_before_sending_stays_unchanged_unless_an_earlier_copy_was_sent() {
+    let message = "cannot connect to h:1: refused";
+    let not_connected = || Err(Failure::from(BackendError::transient(message)));
+    let [first, second] = [false, true].map(|is_resent| {
+        let failure = failure::after_earlier_copy(is_resent, not_connected()).unwrap_err();
+        request_failed(&failure)
+    });
+    assert_eq!(first.summary(), message);
+    assert!(!first.may_have_been_applied() && second.may_have_been_applied());
+}

@@ -12,6 +12,7 @@ use crate::locks::backend::Backend;
 use crate::locks::script_reply::ScriptReply;
 use crate::reply::Reply;
 use crate::scripts::{self, Script};
+use crate::topology::{Request, Resend};
 
 const CHECK_THE_KEY: &str = "check the key and its prefix, or call `force_release_if` with \
     `deletes_data` to delete the value";
@@ -72,10 +73,15 @@ impl Backend {
                 "forced releases with `with_native_commands`, because they need scripts",
             ));
         }
-        let (fence, (channel, publish)) = (self.fence(key)?, self.wake(key)?);
+        let fence = self.fence(key)?;
+        let channel = self.channel(key)?;
+        let publish = self.publish().argument();
         let counter_ttl = self.counter_ttl(Duration::ZERO);
         let args = [&[channel.as_str(), publish, &counter_ttl], conditions].concat();
-        let reply = self.run(script, &[key.as_str(), &fence], &args).await?;
+        let keys = [key.as_str(), &fence];
+        let reply = self
+            .run(&Request::script(script, &keys, &args, Resend::Never))
+            .await?;
         Ok((reply, fence))
     }
 }

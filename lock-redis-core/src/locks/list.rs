@@ -21,11 +21,10 @@ use lock_core::Holder;
 use lock_core::backend::kit::{JobKeys, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
-use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::backend::Backend;
 use crate::locks::keys;
-use crate::reply::Reply;
+use crate::reply::{Replies, Reply};
 
 /// How many keys one step of a scan examines. The step blocks the server for less than a
 /// millisecond.
@@ -204,14 +203,11 @@ impl Backend {
     }
 
     /// Sends `commands` in one round trip, if there are any.
-    async fn pipeline(
-        &self,
-        commands: &[Vec<&str>],
-    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
+    async fn pipeline(&self, commands: &[Vec<&str>]) -> Result<Replies, BackendError> {
         if commands.is_empty() {
             return Ok(Vec::new());
         }
-        boxed(self.send_plain(commands)).await
+        self.send_reads(commands).await
     }
 
     /// Returns the lock with the full key of `likely`, or `None` if it has become free.

@@ -19,13 +19,13 @@ use lock_core::backend::{
 };
 use tokio::runtime::Handle;
 
-use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::locks::busy::busy;
-use crate::reply::Reply;
+use crate::reply::{Replies, Reply};
+use crate::scripts::Publish;
 use crate::scripts::arguments::milliseconds;
-use crate::topology::connection::Attempting;
-use crate::topology::{Deployment, Dispatch};
+use crate::topology::admission::Conditions;
+use crate::topology::{Deployment, Dispatch, Request, Resend};
 
 /// An owner has at most 32 hex digits, a colon and a label of 128 bytes. A longer value is not one
 /// of ours.
@@ -64,8 +64,7 @@ type ProbeOutcome = Option<Result<(), BackendError>>;
 /// The permissions that wake-ups need.
 pub(crate) struct AclCheck<'a> {
     pub(crate) channel: &'a str,
-    /// Empty if releases publish nothing.
-    pub(crate) publish: &'a str,
+    pub(crate) publish: Publish,
     /// Whether waiters subscribe.
     pub(crate) subscribes: bool,
 }
@@ -90,7 +89,7 @@ impl Native {
         &self,
         request: &AcquireRequest<'_>,
         check: &AclCheck<'_>,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Result<Attempt, BackendError> {
         let (key, owner) = (request.key.as_str(), request.owner.expose());
         if self.delete.load(Ordering::Relaxed) == UNKNOWN {
@@ -117,11 +116,9 @@ impl Native {
             Some(from) => vec!["SET", key, owner, "IFEQ", from.expose(), "PX", &ttl],
         };
         let set = [set];
-        let set = self
-            .deployment
-            .send_all(key, &set, Dispatch::Sequential, Some(attempting))
-            .await?;
-        let set = set.into_iter().next().ok_or_else(unexpected_reply)?;
+        let set = Request::pipeline(key, &set, Dispatch::Sequential, Resend::AfterIdle)
+            .with_conditions(conditions);
+        let set = self.send(&set).await?.pop().ok_or_else(unexpected_reply)?;
         if matches!(&set, Ok(Reply::Text(text)) if text == b"OK") {
             return Ok(Attempt::Granted(Grant::new(None)));
         }
@@ -147,7 +144,7 @@ impl Native {
         check: &AclCheck<'_>,
     ) -> Result<(), BackendError> {
         let is_cluster = self.deployment.is_cluster();
-        let check_first = |replies: Vec<Result<Reply, Failure>>| match replies.into_iter().next() {
+        let check_first = |replies: Replies| match replies.into_iter().next() {
             // See OPTIONAL in `lua/rights.lua`.
             Some(Err(failure)) if !(is_cluster && failure.is_unknown_command()) => {
                 let failure = failure.about(&[check.channel]);
@@ -155,14 +152,16 @@ impl Native {
             }
             _ => Ok(()),
         };
-        if !check.publish.is_empty() {
-            let publish = vec![check.publish, check.channel, ""];
-            check_first(self.send(key, &[publish], Dispatch::Sequential).await?)?;
+        if let Some(publish) = check.publish.command() {
+            let publish = [vec![publish, check.channel, ""]];
+            let publish = Request::pipeline(key, &publish, Dispatch::Sequential, Resend::AfterIdle);
+            check_first(self.send(&publish).await?)?;
         }
         if is_cluster {
             // ASKING must be followed by a command, whose reply does not matter.
             let asking = [vec!["ASKING"], vec!["TYPE", key]];
-            check_first(self.send(key, &asking, Dispatch::SameNode).await?)?;
+            let asking = Request::pipeline(key, &asking, Dispatch::SameNode, Resend::AfterIdle);
+            check_first(self.send(&asking).await?)?;
         }
         if check.subscribes {
             // A tenth of the ttl is half of the time that an attempt has by default. If the probe
@@ -225,27 +224,27 @@ impl Native {
     /// Renews keys that are in one slot.
     pub(crate) async fn renew(
         &self,
-        renewals: &[(usize, &RenewRequest<'_>)],
+        renewals: &[&RenewRequest<'_>],
     ) -> Vec<Result<Ownership, BackendError>> {
-        let Some((_, first)) = renewals.first() else {
+        let Some(first) = renewals.first() else {
             return Vec::new();
         };
-        let ttls = renewals
-            .iter()
-            .map(|(_, renewal)| milliseconds(renewal.ttl));
+        let ttls = renewals.iter().map(|renewal| milliseconds(renewal.ttl));
         let ttls: Vec<_> = ttls.collect();
-        let commands = renewals.iter().zip(&ttls).map(|((_, renewal), ttl)| {
+        let commands = renewals.iter().zip(&ttls).map(|(renewal, ttl)| {
             let (key, owner) = (renewal.key.as_str(), renewal.owner.expose());
             vec!["SET", key, owner, "IFEQ", owner, "PX", ttl]
         });
         let commands: Vec<_> = commands.collect();
-        let sent = self.send(first.key.as_str(), &commands, Dispatch::Independent);
-        let replies = match sent.await {
+        // The ttl never changes, so a late copy shortens no entry.
+        let key = first.key.as_str();
+        let request = Request::pipeline(key, &commands, Dispatch::Independent, Resend::AfterIdle);
+        let replies = match self.send(&request).await {
             Ok(replies) => replies,
             Err(error) => return renewals.iter().map(|_| Err(error.clone())).collect(),
         };
         let mut results = Vec::with_capacity(renewals.len());
-        for ((_, renewal), reply) in renewals.iter().zip(replies) {
+        for (renewal, reply) in renewals.iter().zip(replies) {
             results.push(match reply {
                 Ok(Reply::Text(text)) if text == b"OK" => Ok(Ownership::Held),
                 Err(failure) if !failure.is_wrong_type() => {
@@ -271,10 +270,11 @@ impl Native {
         &self,
         key: &str,
         owner: &Owner,
-        (channel, publish): (&str, &str),
+        channel: &str,
+        publish: Publish,
     ) -> Result<Ownership, BackendError> {
         let mut behind = vec![vec!["TYPE", key]];
-        if !publish.is_empty() {
+        if let Some(publish) = publish.command() {
             // Its result does not matter: waiters also poll.
             behind.push(vec![publish, channel, ""]);
         }
@@ -308,7 +308,7 @@ impl Native {
         key: &str,
         owner: &str,
         behind: &[Vec<&str>],
-    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
+    ) -> Result<Replies, BackendError> {
         // Try the known command first, but keep the other one: the server may have been replaced.
         let order = match self.delete.load(Ordering::Relaxed) {
             1 => [1, 0],
@@ -321,7 +321,9 @@ impl Native {
                 _ => vec!["DELIFEQ", key, owner],
             };
             let commands = [&[delete], behind].concat();
-            let replies = self.send(key, &commands, Dispatch::Sequential).await?;
+            let request =
+                Request::pipeline(key, &commands, Dispatch::Sequential, Resend::AsRelease);
+            let replies = self.send(&request).await?;
             match replies.first() {
                 Some(Err(failure)) if failure.is_unknown_command() => {}
                 // The server may be reporting an unknown command with a different message.
@@ -351,8 +353,8 @@ impl Native {
             vec!["GETRANGE", key, "0", &last],
             vec!["PTTL", key],
         ];
-        let replies = self.send(key, &commands, Dispatch::Sequential).await?;
-        let replies = replies.into_iter();
+        let request = Request::pipeline(key, &commands, Dispatch::Sequential, Resend::AfterIdle);
+        let replies = self.send(&request).await?.into_iter();
         let mut replies =
             replies.map(|reply| reply.map_err(|failure| self.deployment.request_failed(&failure)));
         let mut next = || replies.next().unwrap_or_else(|| Err(unexpected_reply()));
@@ -388,17 +390,9 @@ impl Native {
         })
     }
 
-    async fn send(
-        &self,
-        key: &str,
-        commands: &[Vec<&str>],
-        dispatch: Dispatch,
-    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        let replies = self
-            .deployment
-            .send_all(key, commands, dispatch, None)
-            .await?;
-        if replies.len() == commands.len() {
+    async fn send(&self, request: &Request<'_>) -> Result<Replies, BackendError> {
+        let replies = self.deployment.send_all(request).await?;
+        if replies.len() == request.reply_count() {
             Ok(replies)
         } else {
             Err(unexpected_reply())

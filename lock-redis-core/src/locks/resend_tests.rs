@@ -154,7 +154,7 @@ async fn is_resent(
         let server = FakeServer::default();
         let servers = Servers::Server("redis://127.0.0.1".to_owned());
         let mut builder = Builder::new(servers, Arc::new(server.clone()));
-        builder.native = mode == Mode::Native;
+        builder.settings.is_native = mode == Mode::Native;
         builder.min_replicas = (mode == Mode::Replicas).into();
         builder.recovery_pause = Some(TTL);
         let mut backend = builder.connect_lazy().unwrap();

@@ -17,6 +17,14 @@ pub(crate) enum ScriptReply {
     Granted(FencingRange),
     Busy(Holder),
     Owner(Ownership),
+}
+
+/// What a batch has done for one of its attempts or releases.
+pub(crate) enum Batched {
+    Granted(FencingRange),
+    Released(Ownership),
+    /// Nothing was changed. The request must be sent alone.
+    SendAlone,
     /// The attempt was sent twice. The second copy changed nothing, and the first one may have been
     /// granted. It must be sent alone.
     Unsettled,
@@ -127,12 +135,11 @@ impl ScriptReply {
         }
     }
 
-    /// Parses the reply to a batch of `count` attempts. `None` means that the attempt changed
-    /// nothing, and must be sent alone.
+    /// Parses the reply to a batch of `count` attempts.
     pub(crate) fn parse_attempts(
         reply: &Reply,
         count: usize,
-    ) -> Vec<Result<Option<Self>, BackendError>> {
+    ) -> Vec<Result<Batched, BackendError>> {
         let answered = usual_grant(reply).filter(|(_, letters)| letters.len() == count);
         let Some((token, letters)) = answered else {
             return (0..count)
@@ -140,10 +147,10 @@ impl ScriptReply {
                 .collect();
         };
         let answer = |letter| match letter {
-            b'g' => Ok(Some(Self::Granted(FencingRange::new(token, token)))),
-            b'-' => Ok(None),
+            b'g' => Ok(Batched::Granted(FencingRange::new(token, token))),
+            b'-' => Ok(Batched::SendAlone),
             // Not from a script: see `Reply::after_earlier_copy`.
-            b'u' => Ok(Some(Self::Unsettled)),
+            b'u' => Ok(Batched::Unsettled),
             b'?' => Err(BackendError::unknown(
                 "the attempt failed, but its entry may remain until the ttl expires",
             )),
@@ -307,9 +314,9 @@ mod tests {
         let parse = |reply, count| ScriptReply::parse_attempts(&text(reply), count);
         let answers = parse("granted 7 g-u?x", 5);
         let [
-            Ok(Some(ScriptReply::Granted(tokens))),
-            Ok(None),
-            Ok(Some(ScriptReply::Unsettled)),
+            Ok(Batched::Granted(tokens)),
+            Ok(Batched::SendAlone),
+            Ok(Batched::Unsettled),
             Err(left),
             Err(_),
         ] = &answers[..]

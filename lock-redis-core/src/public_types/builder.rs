@@ -200,7 +200,7 @@ macro_rules! public_builder {
             /// Do not use native commands and locks with fencing tokens on the same key. A resource
             /// that checks tokens cannot distinguish a holder without a token from a stale holder.
             pub const fn with_native_commands(mut self) -> Self {
-                self.0.native = true;
+                self.0.settings.is_native = true;
                 self
             }
 

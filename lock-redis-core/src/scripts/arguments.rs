@@ -3,14 +3,12 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
-/// A number as an argument. Most of them are 1 or 2, which need no allocation.
+/// A number as an argument. Most of them are 1, 2 or 3, which need no allocation.
 pub(crate) fn argument<N: ToString + PartialEq + From<u8>>(number: N) -> Cow<'static, str> {
-    if number == N::from(1) {
-        Cow::Borrowed("1")
-    } else if number == N::from(2) {
-        Cow::Borrowed("2")
-    } else {
-        Cow::Owned(number.to_string())
+    let usual = [(1, "1"), (2, "2"), (3, "3")];
+    match usual.iter().find(|(value, _)| number == N::from(*value)) {
+        Some((_, text)) => Cow::Borrowed(text),
+        None => Cow::Owned(number.to_string()),
     }
 }
 

@@ -34,11 +34,6 @@ impl Script {
         let sha1 = sha1_smol::Sha1::from(&source).digest().to_string();
         Self { source, sha1 }
     }
-
-    /// Whether `name`, the first argument of `EVALSHA` or `EVAL`, refers to this script.
-    pub(crate) fn is(&self, name: &str) -> bool {
-        name == self.sha1 || name == self.source
-    }
 }
 
 macro_rules! scripts {
@@ -91,7 +86,7 @@ scripts! {
     /// KEYS: locks, at most [`MAX_TOGETHER`], then their fencing counters.
     INSPECT: "constants", "prelude", "counter", "busy", "read_each", "inspect";
 
-    /// KEYS: lock, fencing counter. ARGV: wake channel, [`PUBLISH`] or nothing, how long the
+    /// KEYS: lock, fencing counter. ARGV: wake channel, a [`Publish`], how long the
     /// counter is kept (ms) or nothing.
     FORCE: "constants", "prelude", "counter", "busy", "data", "force";
 
@@ -121,8 +116,30 @@ pub(crate) const MAX_TOGETHER: usize = 24;
 /// How many locks one call renews. The call blocks the server for less than a millisecond.
 pub(crate) const MAX_RENEWALS: usize = 200;
 
-/// The command that wakes waiters, except in a cluster.
-pub(crate) const PUBLISH: &str = "PUBLISH";
+/// The argument with which a renewal may shorten an entry.
+pub(crate) const SHORTENS: &str = "1";
 
-/// The command that wakes waiters in a cluster. Its messages reach only the servers of the slot.
-pub(crate) const SPUBLISH: &str = "SPUBLISH";
+/// How a release wakes waiters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Publish {
+    /// It does not: waiters poll.
+    Off,
+    Plain,
+    /// In a cluster. The message reaches only the servers of the slot.
+    Sharded,
+}
+
+impl Publish {
+    pub(crate) const fn command(self) -> Option<&'static str> {
+        match self {
+            Self::Off => None,
+            Self::Plain => Some("PUBLISH"),
+            Self::Sharded => Some("SPUBLISH"),
+        }
+    }
+
+    /// The command as the argument of a script, which is empty if there is none.
+    pub(crate) fn argument(self) -> &'static str {
+        self.command().unwrap_or_default()
+    }
+}

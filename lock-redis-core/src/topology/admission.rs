@@ -8,12 +8,11 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use lock_core::backend::Moment;
 use lock_core::backend::kit::{Pause, RecoveryPause};
+use lock_core::backend::{LockKey, Moment};
 
-use super::connection::Attempting;
 use super::facts::{Eviction, Facts};
-use super::marker::{Coverage, MarkerId, prune};
+use super::marker::{Coverage, MarkerId, PrefixId, Recovery, prune};
 
 /// How long facts admit attempts. A server's settings and role can change while its connections
 /// stay open. Each inspection also refreshes the marker.
@@ -21,6 +20,52 @@ const MAX_AGE: Duration = RecoveryPause::REFRESH_INTERVAL;
 
 /// How long facts refuse attempts, so that a corrected setting takes effect soon.
 const MAX_REFUSAL_AGE: Duration = Duration::from_secs(1);
+
+/// What an attempt requires of its server. No attempt accepts a replica.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Conditions<'a> {
+    /// The attempt's first lock. All its locks have one prefix. `None` while the backend connects.
+    pub(crate) key: Option<&'a LockKey>,
+    pub(crate) allows_eviction: bool,
+    /// `None` if no recovery pause delays the attempt.
+    pub(crate) marker: Option<MarkerUse<'a>>,
+}
+
+/// Where an attempt finds the marker of the recovery pause.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MarkerUse<'a> {
+    pub(crate) recovery: &'a Recovery,
+    /// The marker's slot, which a cluster sets for each node that it sends the attempt to.
+    pub(crate) slot: Option<u16>,
+    /// Its slot at a holder's last use, which a migration may have changed since.
+    pub(crate) former_slot: Option<u16>,
+}
+
+impl Conditions<'_> {
+    /// The marker that the attempt needs.
+    pub(crate) fn marker_id(&self) -> Option<MarkerId> {
+        let slot = self.marker?.slot;
+        Some((PrefixId::of(self.key?), slot))
+    }
+
+    /// Returns the conditions for a node of a cluster whose marker is in `slot`.
+    pub(super) fn with_marker_slot(self, slot: Option<u16>) -> Self {
+        Self {
+            marker: self.marker.map(|marker| MarkerUse { slot, ..marker }),
+            ..self
+        }
+    }
+}
+
+impl<'a> MarkerUse<'a> {
+    pub(crate) const fn new(recovery: &'a Recovery) -> Self {
+        Self {
+            recovery,
+            slot: None,
+            former_slot: None,
+        }
+    }
+}
 
 /// The result of one inspection.
 #[derive(Debug, Clone)]
@@ -71,17 +116,17 @@ impl Admission {
     }
 
     /// Returns `None` if the server must be inspected first.
-    pub(super) fn decide(&self, attempting: Attempting<'_>, now: &Moment) -> Option<Decision> {
+    pub(super) fn decide(&self, conditions: Conditions<'_>, now: &Moment) -> Option<Decision> {
         let (facts, reported) = self.facts.as_ref()?;
         // A marker is never newer than the facts, because each inspection reads them.
-        let (coverage, reported) = match attempting.marker() {
+        let (coverage, reported) = match conditions.marker_id() {
             Some(marker) => {
                 let (coverage, reported) = self.markers.get(&marker)?;
                 (Some(*coverage), reported)
             }
             None => (None, reported),
         };
-        let decision = Decision::new(facts, coverage, reported, attempting);
+        let decision = Decision::new(facts, coverage, reported, conditions);
         let max_age = match &decision {
             Decision::Serve => MAX_AGE,
             // A holder may have reported meanwhile, so the end of a pause admits nothing.
@@ -97,15 +142,15 @@ impl Decision {
         facts: &Facts,
         coverage: Option<Coverage>,
         reported: &Moment,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Self {
-        match (&facts.eviction, coverage, attempting.recovery) {
+        match (&facts.eviction, coverage, conditions.marker) {
             _ if facts.is_replica => Self::RefuseReplica,
-            (Eviction::Policy(policy), ..) if !attempting.allows_eviction => {
+            (Eviction::Policy(policy), ..) if !conditions.allows_eviction => {
                 Self::RefuseEviction(policy.clone())
             }
-            (_, Some(Coverage::Covered(history)), Some(recovery)) => {
-                let pause = recovery.pause.decide(&history, reported);
+            (_, Some(Coverage::Covered(history)), Some(marker)) => {
+                let pause = marker.recovery.pause.decide(&history, reported);
                 pause.map_or(Self::Serve, Self::Pause)
             }
             _ => Self::Serve,
@@ -115,21 +160,15 @@ impl Decision {
 
 #[cfg(test)]
 mod tests {
-    use lock_core::backend::LockKey;
     use lock_core::backend::kit::ServerHistory;
     use tokio::time::advance;
 
     use super::*;
-    use crate::topology::marker::Recovery;
 
-    const CONNECTING: Attempting<'static> = Attempting {
+    const CONNECTING: Conditions<'static> = Conditions {
         key: None,
-        recovery: None,
-        marker_slot: None,
-        former_slot: None,
-        is_resent: false,
         allows_eviction: false,
-        is_native: false,
+        marker: None,
     };
 
     fn report(facts: Facts, coverage: Option<Coverage>) -> Report {
@@ -140,8 +179,8 @@ mod tests {
         }
     }
 
-    fn decide(admission: &Admission, attempting: Attempting<'_>) -> &'static str {
-        match admission.decide(attempting, &Moment::now()) {
+    fn decide(admission: &Admission, conditions: Conditions<'_>) -> &'static str {
+        match admission.decide(conditions, &Moment::now()) {
             None => "inspect",
             Some(Decision::Serve) => "serve",
             Some(Decision::Pause(_)) => "pause",
@@ -166,16 +205,16 @@ mod tests {
             (evicts, false, "eviction", 1),
             (replica, true, "replica", 1),
         ] {
-            let attempting = Attempting {
+            let conditions = Conditions {
                 allows_eviction,
                 ..CONNECTING
             };
             let mut admission = Admission::default();
-            assert_eq!(decide(&admission, attempting), "inspect");
+            assert_eq!(decide(&admission, conditions), "inspect");
             admission.record(None, &report(facts, None));
             for expected in [expected, "inspect"] {
                 advance(Duration::from_secs(seconds).mul_f64(0.6)).await;
-                assert_eq!(decide(&admission, attempting), expected);
+                assert_eq!(decide(&admission, conditions), expected);
             }
         }
     }
@@ -184,13 +223,13 @@ mod tests {
     async fn a_pause_applies_to_new_holders_of_one_prefix_and_ends_with_an_inspection() {
         let recovery = Recovery::new(RecoveryPause::new(Duration::from_secs(30)));
         let keys = ["a:", "b:"].map(|prefix| LockKey::with_prefix(prefix, "lock").unwrap());
-        let [paused, other] = keys.each_ref().map(|key| Attempting {
+        let [paused, other] = keys.each_ref().map(|key| Conditions {
             key: Some(key),
-            recovery: Some(&recovery),
+            marker: Some(MarkerUse::new(&recovery)),
             ..CONNECTING
         });
-        let exempt = Attempting {
-            recovery: None,
+        let exempt = Conditions {
+            marker: None,
             ..paused
         };
         let nearly_over = Coverage::Covered(ServerHistory {
@@ -200,18 +239,15 @@ mod tests {
         });
         let mut admission = Admission::default();
         let report = report(Facts::default(), Some(nearly_over));
-        admission.record(paused.marker(), &report);
+        admission.record(paused.marker_id(), &report);
         let decisions =
             |admission: &Admission| [paused, exempt, other].map(|a| decide(admission, a));
         assert_eq!(decisions(&admission), ["pause", "serve", "inspect"]);
-        let migrated = Attempting {
-            marker_slot: Some(10),
-            ..paused
-        };
+        let migrated = paused.with_marker_slot(Some(10));
         assert_eq!(decide(&admission, migrated), "inspect");
         advance(Duration::from_millis(100)).await;
         assert_eq!(decisions(&admission), ["inspect", "serve", "inspect"]);
-        let marker = paused.marker().unwrap();
+        let marker = paused.marker_id().unwrap();
         assert!(admission.has_recorded(marker, &Moment::now()));
         admission.forget_markers();
         assert!(!admission.has_recorded(marker, &Moment::now()));

@@ -8,8 +8,9 @@ mod hosts;
 pub(crate) mod marker;
 mod opening;
 mod recovery;
-pub(crate) mod repetition;
-mod resent;
+mod request;
+mod resend;
+mod sending;
 mod sentinel;
 mod server;
 mod slots;
@@ -29,12 +30,14 @@ use crate::connect::endpoint::{Address, ENCRYPTION, Endpoint, Protocol};
 use crate::driver::{ChannelKind, Subscription};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{request_failed, request_to_single_server_failed};
-use crate::reply::Reply;
-use connection::{Attempting, ManagedConnection, OpenConnection, not_sent};
+use admission::Conditions;
+use connection::ManagedConnection;
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
-use opening::open_for_request;
+use request::Transmission;
+pub(crate) use request::{Dispatch, Request};
+pub(crate) use resend::Resend;
 use sentinel::Sentinels;
 use server::Server;
 use slots::parse_redirection;
@@ -59,21 +62,6 @@ enum Topology {
 pub(crate) enum Link {
     Server(Arc<ManagedConnection>),
     Cluster(Arc<Cluster>),
-}
-
-/// How commands are routed to cluster nodes while their slot migrates. A single server receives
-/// them in order.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Dispatch {
-    /// All go as a pipeline to the node that accepts the first.
-    SameNode,
-    /// All go as a pipeline to the node that serves the slot. The caller handles redirections, so
-    /// their keys may be in other slots of that node.
-    Direct,
-    /// Each goes to the node that accepts it, in order.
-    Sequential,
-    /// Each goes to the node that accepts it, in any order.
-    Independent,
 }
 
 impl Deployment {
@@ -274,14 +262,18 @@ impl Deployment {
 
     /// Inspects the servers that are connected, and fails if one of them may evict locks. Other
     /// problems may be temporary, so they are left to the attempts. So is a server that is slow.
-    pub(crate) async fn inspect(&self, attempting: Attempting<'_>) -> Result<(), BackendError> {
+    pub(crate) async fn inspect(&self, conditions: Conditions<'_>) -> Result<(), BackendError> {
         let servers = match &*self.link()? {
             Link::Server(server) => vec![Arc::clone(server)],
             Link::Cluster(cluster) => cluster.primaries(),
         };
         let inspections = servers.iter().filter_map(|server| {
             let open = server.current()?;
-            Some(async move { server.admit(&open, attempting, false).await })
+            Some(async move {
+                server
+                    .admit(&open, conditions, Transmission::default())
+                    .await
+            })
         });
         let mut inspections: FuturesUnordered<_> = inspections.collect();
         let all = async {
@@ -303,7 +295,7 @@ impl Deployment {
     pub(crate) async fn refuse_eviction(
         &self,
         key: &str,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Result<(), BackendError> {
         let server = match &*self.link()? {
             Link::Server(server) => Some(Arc::clone(server)),
@@ -312,61 +304,8 @@ impl Deployment {
         let Some(server) = server else {
             return Ok(());
         };
-        let checked = server.refuse_eviction(attempting).await;
+        let checked = server.refuse_eviction(conditions).await;
         checked.map_err(|failure| request_failed(&failure))
-    }
-
-    /// Sends one of our scripts for `key`. An outer error means that nothing was sent.
-    pub(crate) async fn send_script(
-        &self,
-        key: &str,
-        command: &[&str],
-        attempting: Option<Attempting<'_>>,
-    ) -> Result<Result<Reply, Failure>, BackendError> {
-        // Bound outside the `match`, where the temporary would live as long as the future.
-        let link = self.link()?;
-        match &*link {
-            Link::Server(server) => {
-                let open = open_for_request(server).await?;
-                let reply = server.send_script(&open, command, attempting).await;
-                if reply.as_ref().is_err_and(Failure::is_unknown_command) {
-                    boxed(refuse_sentinel(server, &open)).await?;
-                }
-                Ok(reply)
-            }
-            // Boxed, so that the future for a single server stays small.
-            Link::Cluster(cluster) => {
-                Ok(boxed(cluster.send_script(slot(key), command, attempting)).await)
-            }
-        }
-    }
-
-    /// Sends commands for keys in the slot of `key`. An outer error means that there is no result
-    /// for any of them, or no connection.
-    pub(crate) async fn send_all(
-        &self,
-        key: &str,
-        commands: &[Vec<&str>],
-        dispatch: Dispatch,
-        attempting: Option<Attempting<'_>>,
-    ) -> Result<Vec<Result<Reply, Failure>>, BackendError> {
-        let replies = match &*self.link()? {
-            Link::Server(server) => {
-                let open = open_for_request(server).await?;
-                server.send_all(&open, commands, attempting).await
-            }
-            Link::Cluster(cluster) => {
-                boxed(cluster.send_all(slot(key), commands, dispatch, attempting)).await
-            }
-        };
-        match replies {
-            Ok(replies) => {
-                let replies = replies.into_iter();
-                let about_key = |failure: Failure| failure.about(&[key]);
-                Ok(replies.map(|reply| reply.map_err(about_key)).collect())
-            }
-            Err(failure) => Err(self.request_failed(&failure.about(&[key]))),
-        }
     }
 
     /// The error for a failed request.
@@ -419,8 +358,8 @@ impl Deployment {
     /// Subscribes to `channel` and unsubscribes again, on a separate connection. Fails if the
     /// server rejects any step.
     pub(crate) async fn try_subscribing(&self, channel: &str) -> Result<(), Failure> {
-        let opening = async { self.subscriber(self.node_of(channel).await?.as_ref()).await };
-        let (subscriber, _events) = opening.await.map_err(|error| not_sent(&error))?;
+        let node = self.node_of(channel).await?;
+        let (subscriber, _events) = self.subscriber(node.as_ref()).await?;
         let channel = [channel.to_owned()];
         for confirmation in subscriber.subscribe(&channel).await? {
             confirmation.into_result()?;
@@ -444,35 +383,6 @@ impl fmt::Debug for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Deployment({self})")
     }
-}
-
-/// Fails if `server` is a sentinel. Sentinels do not support scripts.
-async fn refuse_sentinel(
-    server: &Arc<ManagedConnection>,
-    open: &Arc<OpenConnection>,
-) -> Result<(), BackendError> {
-    let replies = server.send_all(open, &[vec!["ROLE"]], None).await;
-    let Some(Ok(Reply::List(role))) = replies.ok().and_then(|mut replies| replies.pop()) else {
-        return Ok(());
-    };
-    let [Reply::Text(role), Reply::List(primaries)] = role.as_slice() else {
-        return Ok(());
-    };
-    if role != b"sentinel" {
-        return Ok(());
-    }
-    let name = match primaries.first() {
-        Some(Reply::Text(name)) => String::from_utf8_lossy(name),
-        _ => "NAME".into(),
-    };
-    let address = server.server();
-    let scheme = match address {
-        Server::Endpoint(endpoint) if endpoint.tls => "rediss-sentinel",
-        _ => "redis-sentinel",
-    };
-    Err(BackendError::permanent(format!(
-        "{address} is a sentinel: write {scheme}://{address}?sentinelServiceName={name}"
-    )))
 }
 
 /// The hosts of the servers that are not given by their IP address.

@@ -7,11 +7,12 @@ use futures_util::future::join_all;
 use lock_core::backend::kit::boxed;
 use lock_core::backend::{BackendError, LockKey, Moment};
 
-use super::admission::Report;
-use super::connection::{Attempting, facts_command};
+use super::admission::{Conditions, Report};
+use super::connection::facts_command;
 use super::facts::Facts;
 use super::marker::{Coverage, MarkerId, PrefixId, marker_key};
 use super::opening::open_for_request;
+use super::request::Transmission;
 use super::server::Server;
 use super::{Deployment, Link, Topology, slot};
 
@@ -28,8 +29,8 @@ impl Deployment {
     /// Updates the marker of the attempt's key if the connection has closed or is new, or if the
     /// marker is a minute behind `last_use`. Otherwise this sends nothing. A failure is left to the
     /// next call, and the renewals report it.
-    pub(crate) async fn record_use(&self, attempting: Attempting<'_>, last_use: &Moment) {
-        let (Ok(link), Some(key)) = (self.link(), attempting.key) else {
+    pub(crate) async fn record_use(&self, conditions: Conditions<'_>, last_use: &Moment) {
+        let (Ok(link), Some(key)) = (self.link(), conditions.key) else {
             return;
         };
         let prefix = PrefixId::of(key);
@@ -38,13 +39,13 @@ impl Deployment {
                 if !server.has_recorded((prefix, None), last_use)
                     && let Ok(open) = boxed(open_for_request(server)).await
                 {
-                    drop(boxed(server.admit(&open, attempting, false)).await);
+                    drop(boxed(server.admit(&open, conditions, Transmission::default())).await);
                 }
             }
             Link::Cluster(cluster) => {
                 let slot = slot(key.as_str());
                 if !cluster.has_recorded(slot, prefix, last_use) {
-                    drop(boxed(cluster.admit(slot, attempting)).await);
+                    drop(boxed(cluster.admit(slot, conditions)).await);
                 }
             }
         }
@@ -53,7 +54,7 @@ impl Deployment {
     /// Inspects the marker of each primary. Returns the name of each with its report.
     pub(crate) async fn inspect_markers(
         &self,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Vec<Result<(String, Report), BackendError>> {
         let mut markers = match self.link().as_deref() {
             Ok(Link::Server(server)) => vec![(Arc::clone(server), None)],
@@ -62,20 +63,19 @@ impl Deployment {
         };
         // A prefix with a hash tag has all its locks on one primary.
         let is_tagged = |key: &&LockKey| LockKey::__hash_tag(key.prefix()).is_some();
-        if let Some(key) = attempting.key.filter(is_tagged) {
+        if let Some(key) = conditions.key.filter(is_tagged) {
             let (_, wanted) = self.marker_of(key);
             markers.retain(|(_, marker_slot)| *marker_slot == wanted);
         }
         let reports = markers.into_iter().map(|(server, marker_slot)| async move {
-            let attempting = Attempting {
-                marker_slot,
-                ..attempting
-            };
+            let conditions = conditions.with_marker_slot(marker_slot);
             let open = server.open().await?;
-            let report = server.inspect(&open, attempting, false).await;
+            let report = server
+                .inspect(&open, conditions, Transmission::default())
+                .await;
             let mut report = report.map_err(|failure| self.request_failed(&failure))?;
             if let (Some(Coverage::Covered(_)), Some(key), None) =
-                (report.coverage, attempting.key, marker_slot)
+                (report.coverage, conditions.key, marker_slot)
                 && self.is_sharded(server.server(), key.prefix()).await?
             {
                 report.coverage = Some(Coverage::SHARDED);

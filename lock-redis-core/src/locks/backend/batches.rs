@@ -5,25 +5,23 @@
 //!
 //! Only releases, and exclusive attempts without a place in the wait queue, can be batched. If a
 //! batched attempt finds the lock busy, it is resent alone to get the full response.
-//!
-//! A proxy such as Envoy or twemproxy routes each script by its first key, which is the key of a
-//! lock. The client detects automatically which locks can share a request.
+//! `grouping.rs` decides which locks can share a request.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use lock_core::backend::kit::{self, PendingRequest, RecoveryPause};
+use lock_core::backend::kit::{self, PendingRequest, RecoveryPause, boxed};
 use lock_core::backend::{AcquireRequest, BackendError, BackendErrorKind, LockKey, Owner};
 
-use super::Backend;
-use super::renewals::BY_SLOT;
+use super::grouping::Group;
+use super::{Backend, Tokens};
 use crate::errors::failure::Failure;
 use crate::locks::keys::{self, Names};
-use crate::locks::script_reply::ScriptReply;
-use crate::scripts;
+use crate::locks::script_reply::{Batched, ScriptReply};
 use crate::scripts::arguments::milliseconds;
-use crate::topology::connection::Attempting;
+use crate::scripts::{self, Publish};
 use crate::topology::marker::MarkerId;
+use crate::topology::{Request, Resend};
 
 /// Whether a test forces batches on or off. With `always`, single requests are batches too, and
 /// with `never` there are none.
@@ -44,16 +42,16 @@ const fn forced() -> Option<bool> {
 
 /// The open batches of a backend.
 pub(super) struct Batches {
-    open: kit::Batches<Group, (LockKey, Owner), Option<ScriptReply>>,
+    open: kit::Batches<Common, Member, Batched>,
     /// Whether a batch has failed with a server error that does not show whether the script ran.
     is_refused: AtomicBool,
 }
 
 /// What the requests of a batch have in common.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Group {
+struct Common {
     kind: Kind,
-    slot: u16,
+    group: Group,
     has_queue: bool,
 }
 
@@ -68,13 +66,12 @@ enum Kind {
         allows_eviction: bool,
     },
     Release {
-        publish: &'static str,
+        publish: Publish,
     },
 }
 
-/// The result of a batched request. `None` means that nothing was changed, and that the request
-/// must be sent alone.
-type Answer = Result<Option<ScriptReply>, BackendError>;
+/// The lock and the owner of one request.
+type Member = (LockKey, Owner);
 
 impl Batches {
     pub(super) fn new() -> Self {
@@ -96,156 +93,160 @@ impl Backend {
         (!self.is_native()).then(|| self.batches.open.begin())
     }
 
-    /// Adds an attempt to a batch. Returns `None` if it must be sent alone.
-    pub(super) fn join_attempts(
+    /// Sends an attempt in a batch, if it can be batched.
+    pub(super) async fn attempt_in_batch(
         &self,
         pending: Option<&PendingRequest<'_>>,
         request: &AcquireRequest<'_>,
-    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
+    ) -> Result<Batched, BackendError> {
         let is_fast_path = request.at_most == 1
             && request.tokens == 1
             && request.place.is_none()
             && request.from.is_none()
             // The first attempt checks the user's permissions.
-            && self.acl_checked.load(Ordering::Relaxed);
-        let (Some(counter_lifetime), true) = (self.counter_lifetime, is_fast_path) else {
-            return Ok(None);
+            && self.learned.has_permissions.load(Ordering::Relaxed);
+        let (Tokens::Clock { counter_lifetime }, true) = (self.tokens, is_fast_path) else {
+            return Ok(Batched::SendAlone);
         };
-        let attempting = self.attempting(request);
+        let conditions = self.conditions(request);
         let kind = Kind::Attempt {
             ttl: request.ttl,
             counter_lifetime,
-            marker: attempting.marker(),
+            marker: conditions.marker_id(),
             pause: self.recovery.pause,
-            allows_eviction: attempting.allows_eviction,
+            allows_eviction: conditions.allows_eviction,
         };
-        self.join(pending, kind, request.key, request.owner)
+        self.join(pending, kind, request.key, request.owner).await
     }
 
-    /// Adds a release to a batch. Returns `None` if it must be sent alone.
-    pub(super) fn join_releases(
+    /// Sends a release in a batch, if it can be batched.
+    pub(super) async fn release_in_batch(
         &self,
         pending: Option<&PendingRequest<'_>>,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
-        let kind = Kind::Release {
-            publish: self.publish(),
-        };
-        self.join(pending, kind, key, owner)
+    ) -> Result<Batched, BackendError> {
+        let publish = self.publish;
+        self.join(pending, Kind::Release { publish }, key, owner)
+            .await
     }
 
-    fn join(
+    async fn join(
         &self,
         pending: Option<&PendingRequest<'_>>,
         kind: Kind,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Option<impl Future<Output = Answer> + use<>>, BackendError> {
+    ) -> Result<Batched, BackendError> {
         let pending = pending.filter(|pending| self.batches.admits(pending));
-        let Some(slot) = pending.and_then(|_| self.slot_for_batch(key)) else {
-            return Ok(None);
+        let Some(group) = pending.and_then(|_| self.batch_group(key)) else {
+            return Ok(Batched::SendAlone);
         };
         self.check_key(key)?;
         keys::check_prefix(key)?;
-        let group = Group {
+        let common = Common {
             kind,
-            slot,
+            group,
             has_queue: self.has_queues(),
         };
-        let (batches, request) = (&self.batches.open, (key.clone(), owner.clone()));
-        Ok(batches.join(group, request, self, Self::send_together))
+        let member = (key.clone(), owner.clone());
+        match self
+            .batches
+            .open
+            .join(common, member, self, Self::send_batch)
+        {
+            Some(response) => response.await,
+            None => Ok(Batched::SendAlone),
+        }
     }
 
-    /// The slot that all keys in the batch of `key` must share. `None` if `key` cannot be batched.
-    pub(super) fn slot_for_batch(&self, key: &LockKey) -> Option<u16> {
-        let slot = self.shared_slot(key)?;
-        // Without a hash tag, two keys hardly ever have the same slot.
-        let has_others = slot == 0 || keys::hash_tag(key.as_str()).is_some();
-        (has_others && self.deployment.keeps_keys_together()).then_some(slot)
-    }
-
-    /// Limits later batches to one slot, if the server has rejected one for its several slots.
-    pub(super) fn note_cross_slot(&self, failure: &Failure) {
-        if failure.has_code("CROSSSLOT") {
-            self.grouping.fetch_max(BY_SLOT, Ordering::Relaxed);
+    /// Returns the result of each of `members`.
+    async fn send_batch(
+        self,
+        common: Common,
+        members: Vec<Member>,
+    ) -> Vec<Result<Batched, BackendError>> {
+        // An attempt that is sent alone needs no second request if the lock is busy.
+        if members.len() == 1 && forced().is_none() {
+            return vec![Ok(Batched::SendAlone)];
+        }
+        match self.run_for_all(common, &members).await {
+            Ok(results) => results,
+            Err(failure) => {
+                let error = self.batch_failed(&failure);
+                let result = || error.clone().map_or(Ok(Batched::SendAlone), Err);
+                members.iter().map(|_| result()).collect()
+            }
         }
     }
 
     /// Sends one script call for a batch.
-    async fn send_together(self, group: Group, requests: Vec<(LockKey, Owner)>) -> Vec<Answer> {
-        // An attempt that is sent alone needs no second request if the lock is busy.
-        if requests.len() == 1 && forced().is_none() {
-            return vec![Ok(None)];
-        }
-        let locks = requests.iter().map(|(key, _)| key);
+    async fn run_for_all(
+        &self,
+        common: Common,
+        members: &[Member],
+    ) -> Result<Vec<Result<Batched, BackendError>>, Failure> {
+        let locks = members.iter().map(|(key, _)| key);
         let keys = locks.clone().map(LockKey::as_str);
-        let owners = requests.iter().map(|(_, owner)| owner.expose());
-        let queue = group.has_queue.then_some("queue");
-        let replied = match group.kind {
+        let owners = members.iter().map(|(_, owner)| owner.expose());
+        let queue = common.has_queue.then_some("queue");
+        match common.kind {
             Kind::Attempt {
                 ttl,
                 marker,
                 allows_eviction,
                 ..
             } => {
+                let Some((first, _)) = members.first() else {
+                    return Ok(Vec::new());
+                };
+                let mut conditions = self.conditions_for_new_holder(first);
+                conditions.allows_eviction = allows_eviction;
+                conditions.marker = marker.and(conditions.marker);
+
                 let names = Names::new(locks, ["fence"].into_iter().chain(queue));
-                let keys: Vec<_> = keys.chain(names.iter()).collect();
+                let keys = Vec::from_iter(keys.chain(names.iter()));
                 let counter_ttl = self.counter_ttl(ttl);
                 let ttl = milliseconds(ttl);
-                let args: Vec<_> = [&*ttl, &*counter_ttl].into_iter().chain(owners).collect();
-                let attempting = requests.first().map(|(key, _)| Attempting {
-                    allows_eviction,
-                    ..self.attempting_at(key, marker.is_some())
-                });
-                self.try_run_as(&scripts::ACQUIRE_MANY, &keys, &args, attempting)
-                    .await
+                let args = Vec::from_iter([&*ttl, &*counter_ttl].into_iter().chain(owners));
+                let script = &scripts::ACQUIRE_MANY;
+                let request = Request::script(script, &keys, &args, Resend::AfterIdle)
+                    .with_conditions(conditions);
+                let reply = boxed(self.try_run(&request)).await?;
+                Ok(ScriptReply::parse_attempts(&reply, members.len()))
             }
             Kind::Release { publish } => {
                 let queues = Names::new(locks.clone(), queue.into_iter());
-                let wakes = Names::new(locks, ["wake"].into_iter());
-                let keys: Vec<_> = keys.chain(queues.iter()).collect();
-                let args = owners.zip(wakes.iter());
-                let args = args.flat_map(|(owner, wake)| [owner, wake]);
-                let args: Vec<_> = args.chain([publish]).collect();
-                self.try_run(&scripts::RELEASE, &keys, &args).await
+                let channels = Names::new(locks, ["wake"].into_iter());
+                let keys = Vec::from_iter(keys.chain(queues.iter()));
+                let args = owners.zip(channels.iter()).flat_map(<[_; 2]>::from);
+                let args = Vec::from_iter(args.chain([publish.argument()]));
+                let request = Request::script(&scripts::RELEASE, &keys, &args, Resend::AsRelease);
+                let reply = boxed(self.try_run(&request)).await?;
+                let results = ScriptReply::parse_ownerships(&reply, members.len()).into_iter();
+                Ok(results.map(|one| one.map(Batched::Released)).collect())
             }
-        };
-        let error = match replied {
-            Ok(Ok(reply)) => {
-                let count = requests.len();
-                return match group.kind {
-                    Kind::Attempt { .. } => ScriptReply::parse_attempts(&reply, count),
-                    Kind::Release { .. } => {
-                        let answers = ScriptReply::parse_ownerships(&reply, count).into_iter();
-                        let answers = answers.map(|answer| answer.map(ScriptReply::Owner));
-                        answers.map(|answer| answer.map(Some)).collect()
-                    }
-                };
-            }
-            Ok(Err(failure)) => {
-                self.note_cross_slot(&failure);
-                let error = self.request_failed(&failure);
-                // The server may accept separate requests, for example if the user lacks the
-                // permission for only one of the keys.
-                let is_refusal = match error.kind() {
-                    BackendErrorKind::Transient => failure.is_split(),
-                    kind => kind != BackendErrorKind::Unknown,
-                };
-                if failure.is_server_error() && is_refusal {
-                    return requests.iter().map(|_| Ok(None)).collect();
-                }
-                // The script may have stopped partway, so these requests are not retried.
-                if error.kind() == BackendErrorKind::Unknown
-                    && failure.is_server_error()
-                    && !failure.may_be_resent()
-                {
+        }
+    }
+
+    /// Returns the error for each request of a batch that has failed. Returns `None` if the server
+    /// may accept separate requests, for example if the user lacks the permission for only one key.
+    fn batch_failed(&self, failure: &Failure) -> Option<BackendError> {
+        self.grouping.note_cross_slot(failure);
+        let error = self.request_failed(failure);
+        if !failure.is_server_error() {
+            return Some(error);
+        }
+        match error.kind() {
+            BackendErrorKind::Transient if !failure.is_split() => Some(error),
+            // The script may have stopped partway, so these requests are not retried.
+            BackendErrorKind::Unknown => {
+                if !failure.may_be_resent() {
                     self.batches.is_refused.store(true, Ordering::Relaxed);
                 }
-                error
+                Some(error)
             }
-            Err(error) => error,
-        };
-        requests.iter().map(|_| Err(error.clone())).collect()
+            _ => None,
+        }
     }
 }

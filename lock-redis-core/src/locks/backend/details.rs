@@ -14,7 +14,6 @@ use super::reads::Read;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::{ScriptReply, is_ours};
 use crate::reply::Reply;
-use crate::scripts;
 
 impl Backend {
     /// See [`ForceRelease::details`](lock_core::ForceRelease::details).
@@ -22,15 +21,12 @@ impl Backend {
         if self.is_native() {
             return Ok(LockDetails::from_holder(self.read_holder(key).await?));
         }
-        let (fence, queue) = (self.fence(key)?, self.queue(key)?);
-        let mut keys = vec![key.as_str(), &fence];
-        keys.extend(queue.as_deref());
-        let clock = if self.has_clock() { "clock" } else { "" };
-        let args = [clock];
-        let alone = || self.run_in_order(&scripts::DETAILS, &keys, 2, &args, None);
-        let has_queue = queue.is_some();
-        let reply = self.read(Read::Details { clock, has_queue }, key, alone);
-        parse(&reply.await?, &fence)
+        let fence = self.fence(key)?;
+        let read = Read::Details {
+            has_clock: self.has_clock(),
+            has_queue: self.has_queues(),
+        };
+        parse(&self.read(read, key, &fence).await?, &fence)
     }
 }
 

@@ -38,9 +38,7 @@ impl Backend {
         findings.push(deployment.diagnose_tls());
         // Only the first attempt of a backend checks the permissions.
         let unchecked = Self {
-            acl_checked: Arc::default(),
-            has_granted: Arc::default(),
-            is_unordered: Arc::default(),
+            learned: Arc::default(),
             ..self.clone()
         };
         // Eviction and the pause have findings of their own.
@@ -49,7 +47,7 @@ impl Backend {
             .with_recovery_pause(Duration::ZERO);
         findings.push(boxed(unchecked.diagnose_rights(key)).await);
         let servers = self.servers().await.unwrap_or_else(|_| vec![self.clone()]);
-        let facts = join_all(servers.iter().map(|server| boxed(self.facts_of(server)))).await;
+        let facts = join_all(servers.iter().map(|server| boxed(server.facts()))).await;
         let reports = servers.iter().zip(&facts);
         let evictions = reports
             .clone()
@@ -99,7 +97,7 @@ impl Backend {
         }
         let reports = self
             .deployment
-            .inspect_markers(self.attempting_at(key, true));
+            .inspect_markers(self.conditions_for_new_holder(key));
         let reports = reports.await.into_iter();
         worst(reports.map(|report| match report {
             Ok((server, report)) => self.diagnose_marker(&server, &report),

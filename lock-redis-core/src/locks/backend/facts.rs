@@ -10,20 +10,23 @@ use crate::reply::Reply;
 use crate::scripts;
 use crate::topology::connection::facts_command;
 use crate::topology::facts::{Eviction, Facts};
+use crate::topology::{Request, Resend};
 
 impl Backend {
     /// See [`LockBackend::role`](lock_core::LockBackend::role).
     pub(super) async fn read_role(&self, key: &LockKey) -> Result<Role, BackendError> {
         // The channel's name is never used as a key, and the user's permissions cover it.
-        let (unused_key, _) = self.wake(key)?;
-        let reply = match boxed(self.try_run(&scripts::ROLE, &[&unused_key], &[])).await? {
+        let unused_key = self.channel(key)?;
+        let keys = [unused_key.as_str()];
+        let request = Request::script(&scripts::ROLE, &keys, &[], Resend::AfterIdle);
+        let reply = match boxed(self.try_run(&request)).await {
             Ok(reply) => reply,
             Err(failure) if failure.is_missing_command() => Reply::Nil,
             Err(failure) => return Err(self.request_failed(&failure)),
         };
         let identity = Facts::from_reply(&reply).and_then(|facts| facts.identity);
         let run_id = identity.map(|identity| identity.run_id);
-        let server_id = run_id.or_else(|| self.peer());
+        let server_id = run_id.or_else(|| Some(self.deployment.peer()?.to_string()));
         Ok(Role::new(reports_demotion(&reply), server_id))
     }
 
@@ -36,7 +39,7 @@ impl Backend {
     pub fn may_evict(&self) -> Boxed<'_, Result<Option<bool>, BackendError>> {
         // Boxed, so that the code for requests stays out of the caller's crate.
         boxed(async {
-            Ok(match self.facts_of(self).await?.eviction {
+            Ok(match self.facts().await?.eviction {
                 Eviction::Never => Some(false),
                 Eviction::Policy(_) => Some(true),
                 Eviction::Denied | Eviction::Hidden => None,
@@ -44,16 +47,16 @@ impl Backend {
         })
     }
 
-    /// The facts about `server`, which is this backend or one of its [`servers`](Self::servers).
-    pub(super) async fn facts_of(&self, server: &Self) -> Result<Facts, BackendError> {
+    /// In a cluster, call this on each of its [`servers`](Self::servers).
+    pub(super) async fn facts(&self) -> Result<Facts, BackendError> {
         let command = [facts_command(None, self.is_native())];
-        let reply = boxed(server.send_plain(&command)).await?.pop();
+        let reply = self.send_reads(&command).await?.pop();
         match reply.ok_or_else(unexpected_reply)? {
             Ok(reply) => Facts::from_reply(&reply).ok_or_else(unexpected_reply),
             Err(failure) if failure.rejects_only_this_command() => {
                 Ok(Facts::from_rejection(&failure))
             }
-            Err(failure) => Err(server.request_failed(&failure)),
+            Err(failure) => Err(self.request_failed(&failure)),
         }
     }
 }

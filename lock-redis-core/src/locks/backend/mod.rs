@@ -4,6 +4,7 @@ mod batches;
 mod details;
 mod diagnosis;
 mod facts;
+mod grouping;
 mod operations;
 mod queue;
 mod reads;
@@ -14,22 +15,23 @@ mod traits;
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8};
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use lock_core::backend::kit::{PerRuntime, RecoveryPause, boxed};
+use lock_core::backend::kit::{PerRuntime, RecoveryPause};
 use lock_core::backend::{BackendError, LockKey, Moment};
 
 use crate::locks::keys;
 use crate::locks::native::Native;
 use crate::locks::replicas::Replicas;
-use crate::scripts;
 use crate::scripts::arguments::milliseconds;
+use crate::scripts::{self, Publish};
 use crate::topology::Deployment;
-use crate::topology::connection::Attempting;
+use crate::topology::admission::Conditions;
 use crate::topology::marker::Recovery;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
+use grouping::LearnedGrouping;
 use reads::Reads;
 use reporters::Reporters;
 
@@ -43,34 +45,51 @@ const MAX_COUNTER_LIFETIME: Duration = Duration::from_secs(100 * 365 * 24 * 60 *
 #[derive(Clone)]
 pub struct Backend {
     deployment: Arc<Deployment>,
-    /// `None` if waiters are not woken.
-    wakeups: Option<Arc<RedisWakeups>>,
-    /// Whether releases publish a message.
-    publishes_wakeups: bool,
+
+    // The settings.
+    tokens: Tokens,
+    publish: Publish,
     survives_restart: bool,
     /// Whether a server that may evict locks gets attempts.
     allows_eviction: bool,
-    /// Whether a lock was granted. Helper keys do not count, because any server grants them.
-    has_granted: Arc<AtomicBool>,
     recovery: Recovery,
-    reporters: Arc<PerRuntime<Reporters>>,
-    /// Set if native commands are used instead of scripts.
+
+    // The parts that only some backends have.
+    /// Wakes the waiters of this backend. Without it, they poll.
+    wakeups: Option<Arc<RedisWakeups>>,
+    /// Sends native commands instead of scripts.
     native: Option<Arc<Native>>,
-    /// Set if replicas must acknowledge a grant before it counts.
+    /// Waits until replicas have acknowledged a grant.
     replicas: Option<Arc<Replicas>>,
-    /// Whether the user has all permissions that the scripts need. The first attempt checks this.
-    acl_checked: Arc<AtomicBool>,
-    /// How long a fencing counter outlives its lock. `None` if counters never expire, because
-    /// tokens are generated without the server's clock.
-    counter_lifetime: Option<Duration>,
-    /// Set if the server rejects the commands of the wait queue.
-    is_unordered: Arc<AtomicBool>,
-    /// Which locks can share a request: see the constants in `renewals`. The value increases when
-    /// the server rejects a shared request.
-    grouping: Arc<AtomicU8>,
+
+    // The state that clones share.
+    learned: Arc<Learned>,
+    grouping: Arc<LearnedGrouping>,
     batches: Arc<Batches>,
     reads: Arc<Reads>,
+    reporters: Arc<PerRuntime<Reporters>>,
     created: Moment,
+}
+
+/// Where fencing tokens come from.
+#[derive(Clone, Copy)]
+enum Tokens {
+    /// From the server's clock. Each lock's counter keeps its last token, and expires this long
+    /// after the lock.
+    Clock { counter_lifetime: Duration },
+    /// From each lock's counter alone, which never expires. The scripts do not read the clock.
+    Counter,
+}
+
+/// What the first attempts have shown. Each flag is set only once.
+#[derive(Default)]
+struct Learned {
+    /// The user has all permissions that the scripts need.
+    has_permissions: AtomicBool,
+    /// The server rejects the commands of the wait queue.
+    is_unordered: AtomicBool,
+    /// A lock was granted. Helper keys do not count, because any server grants them.
+    has_granted: AtomicBool,
 }
 
 /// Prints only the hosts and ports of the servers.
@@ -90,36 +109,33 @@ impl fmt::Debug for Backend {
 impl Backend {
     /// Creates a backend that opens its own connections to `deployment`.
     #[must_use]
-    pub fn managed(deployment: Deployment, max_subscriptions: usize) -> Self {
+    pub fn new(deployment: Deployment) -> Self {
         let deployment = Arc::new(deployment);
-        let wakeups = deployment
-            .has_messages()
-            .then(|| RedisWakeups::new(&deployment, max_subscriptions));
+        let settings = deployment.settings();
+        let wakeups = || RedisWakeups::new(&deployment, settings.max_subscriptions);
+        let native = || Arc::new(Native::new(Arc::clone(&deployment)));
         Self {
-            wakeups,
-            ..Self::new(deployment)
-        }
-    }
-
-    fn new(deployment: Arc<Deployment>) -> Self {
-        Self {
-            allows_eviction: deployment.settings().allow_eviction,
-            has_granted: Arc::default(),
-            recovery: Recovery::new(deployment.settings().recovery_pause.unwrap_or_default()),
-            reporters: Arc::default(),
-            deployment,
-            wakeups: None,
-            publishes_wakeups: true,
+            tokens: Tokens::Clock {
+                counter_lifetime: COUNTER_LIFETIME,
+            },
+            publish: if deployment.is_cluster() {
+                Publish::Sharded
+            } else {
+                Publish::Plain
+            },
             survives_restart: false,
-            native: None,
+            allows_eviction: settings.allow_eviction,
+            recovery: Recovery::new(settings.recovery_pause.unwrap_or_default()),
+            wakeups: deployment.has_messages().then(wakeups),
+            native: settings.is_native.then(native),
             replicas: None,
-            acl_checked: Arc::default(),
-            counter_lifetime: Some(COUNTER_LIFETIME),
-            is_unordered: Arc::default(),
+            learned: Arc::default(),
             grouping: Arc::default(),
             batches: Arc::new(Batches::new()),
             reads: Arc::new(Reads::new(scripts::MAX_TOGETHER)),
+            reporters: Arc::default(),
             created: Moment::now(),
+            deployment,
         }
     }
 
@@ -128,12 +144,6 @@ impl Backend {
         if min > 0 {
             self.replicas = Some(Arc::new(Replicas::new(min, self.deployment.separate())));
         }
-        self
-    }
-
-    /// Sends native commands instead of scripts.
-    pub(crate) fn with_native_commands(mut self) -> Self {
-        self.native = Some(Arc::new(Native::new(Arc::clone(&self.deployment))));
         self
     }
 
@@ -146,7 +156,7 @@ impl Backend {
     #[must_use]
     pub fn without_wakeups(mut self) -> Self {
         self.wakeups = None;
-        self.publishes_wakeups = false;
+        self.publish = Publish::Off;
         self
     }
 
@@ -167,37 +177,31 @@ impl Backend {
     /// Sets how long a fencing counter outlives its lock.
     #[must_use]
     pub const fn with_counter_lifetime(mut self, lifetime: Duration) -> Self {
-        if self.counter_lifetime.is_some() {
-            self.counter_lifetime = Some(lifetime);
+        if let Tokens::Clock { counter_lifetime } = &mut self.tokens {
+            *counter_lifetime = lifetime;
         }
         self
     }
 
-    /// Generates fencing tokens without the server's clock. The counters that store each lock's
-    /// last token then never expire.
+    /// Generates fencing tokens without the server's clock.
     #[must_use]
     pub const fn without_server_clock(mut self) -> Self {
-        self.counter_lifetime = None;
+        self.tokens = Tokens::Counter;
         self
     }
+}
 
+/// The servers.
+impl Backend {
     /// Connects immediately, to check that connecting works and that no server may evict locks.
     pub(crate) async fn connect(&self) -> Result<(), BackendError> {
         self.deployment.connect().await?;
-        let attempting = Attempting {
+        let conditions = Conditions {
             key: None,
-            recovery: None,
-            marker_slot: None,
-            former_slot: None,
-            is_resent: false,
             allows_eviction: self.allows_eviction,
-            is_native: self.is_native(),
+            marker: None,
         };
-        boxed(self.deployment.inspect(attempting)).await
-    }
-
-    pub(crate) const fn is_native(&self) -> bool {
-        self.native.is_some()
+        self.deployment.inspect(conditions).await
     }
 
     /// Returns a backend for each server that stores locks.
@@ -205,21 +209,30 @@ impl Backend {
         if !self.is_cluster() {
             return Ok(vec![self.clone()]);
         }
-        let nodes = self.deployment.nodes().await?.into_iter();
-        Ok(nodes.map(Arc::new).map(Self::new).collect())
-    }
-
-    /// The IP address and port of the open connection, if they identify its server.
-    pub(crate) fn peer(&self) -> Option<String> {
-        self.deployment.peer().map(|peer| peer.to_string())
+        let nodes = self.deployment.nodes().await?;
+        Ok(nodes.into_iter().map(Self::new).collect())
     }
 
     fn is_cluster(&self) -> bool {
         self.deployment.is_cluster()
     }
+
+    pub(crate) const fn is_native(&self) -> bool {
+        self.native.is_some()
+    }
+
+    /// Whether the scripts use the server's clock, which shared locks and the wait queue need.
+    const fn has_clock(&self) -> bool {
+        !self.is_native() && matches!(self.tokens, Tokens::Clock { .. })
+    }
+
+    /// Whether the server has a wait queue for each lock.
+    const fn is_ordered(&self) -> bool {
+        self.has_clock() && self.wakeups.is_some()
+    }
 }
 
-/// Names and permissions.
+/// The keys and arguments of the scripts.
 impl Backend {
     /// The key of the fencing counter of `key`.
     pub(crate) fn fence(&self, key: &LockKey) -> Result<String, BackendError> {
@@ -227,30 +240,14 @@ impl Backend {
         keys::fence(key)
     }
 
-    /// The channel of `key`, and the command that publishes a wake-up. The command is empty if
-    /// wake-ups are disabled.
-    pub(crate) fn wake(&self, key: &LockKey) -> Result<(String, &'static str), BackendError> {
+    /// The channel of the wake-ups of `key`.
+    pub(crate) fn channel(&self, key: &LockKey) -> Result<String, BackendError> {
         self.check_key(key)?;
-        Ok((keys::wake(key)?, self.publish()))
+        keys::wake(key)
     }
 
-    /// The command that publishes a wake-up, or an empty string if wake-ups are disabled.
-    fn publish(&self) -> &'static str {
-        match (self.publishes_wakeups, self.is_cluster()) {
-            (false, _) => "",
-            (true, true) => scripts::SPUBLISH,
-            (true, false) => scripts::PUBLISH,
-        }
-    }
-
-    /// Whether the scripts use the server's clock, which shared locks and the wait queue need.
-    const fn has_clock(&self) -> bool {
-        self.native.is_none() && self.counter_lifetime.is_some()
-    }
-
-    /// Whether the server has a wait queue for each lock.
-    const fn is_ordered(&self) -> bool {
-        self.has_clock() && self.publishes_wakeups && self.wakeups.is_some()
+    pub(crate) const fn publish(&self) -> Publish {
+        self.publish
     }
 
     fn check_key(&self, key: &LockKey) -> Result<(), BackendError> {
@@ -261,14 +258,15 @@ impl Backend {
         }
     }
 
-    /// How long the scripts keep the fencing counter of a lock with this ttl, in milliseconds.
-    /// Empty if the counter never expires.
+    /// How long the scripts keep the fencing counter of a lock with this ttl, in milliseconds. They
+    /// take an empty argument for a counter that never expires.
     pub(crate) fn counter_ttl(&self, ttl: Duration) -> String {
-        let lifetime = self.counter_lifetime.map(|after| {
-            let after = after.min(MAX_COUNTER_LIFETIME);
-            milliseconds(ttl.saturating_add(after))
-        });
-        lifetime.unwrap_or_default()
+        match self.tokens {
+            Tokens::Clock { counter_lifetime } => {
+                milliseconds(ttl.saturating_add(counter_lifetime.min(MAX_COUNTER_LIFETIME)))
+            }
+            Tokens::Counter => String::new(),
+        }
     }
 
     /// The commands that the user needs in addition to those that the scripts run.

@@ -17,9 +17,10 @@ use crate::errors::{after_unsettled_attempt, unexpected_reply};
 use crate::locks::busy::busy;
 use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
-use crate::locks::script_reply::ScriptReply;
+use crate::locks::script_reply::{Batched, ScriptReply};
 use crate::scripts;
 use crate::scripts::arguments::{argument, milliseconds};
+use crate::topology::{Request, Resend};
 use crate::wakeups::Parking;
 
 /// A batched request does not talk to the server itself. The futures that do are boxed, because
@@ -32,11 +33,11 @@ impl Backend {
     ) -> Result<Attempt, BackendError> {
         let attempt = self.send_attempt(request).await?;
         // All threads read the flag, so write it only once.
-        if !self.has_granted.load(Ordering::Relaxed)
+        if !self.learned.has_granted.load(Ordering::Relaxed)
             && matches!(attempt, Attempt::Granted(_))
             && !request.key.__is_helper()
         {
-            self.has_granted.store(true, Ordering::Relaxed);
+            self.learned.has_granted.store(true, Ordering::Relaxed);
         }
         Ok(attempt)
     }
@@ -47,16 +48,12 @@ impl Backend {
             return Ok(Attempt::Granted(Grant::default()));
         }
         let pending = self.begin_request();
-        let mut is_unsettled = false;
-        if let Some(answer) = self.join_attempts(pending.as_ref(), &request)?
-            && let Some(reply) = answer.await?
-        {
-            match reply {
-                ScriptReply::Granted(fencing) => return self.granted(&request, fencing).await,
-                ScriptReply::Unsettled => is_unsettled = true,
-                _ => return Err(unexpected_reply()),
-            }
-        }
+        let is_unsettled = match self.attempt_in_batch(pending.as_ref(), &request).await? {
+            Batched::Granted(fencing) => return self.granted(&request, fencing).await,
+            Batched::SendAlone => false,
+            Batched::Unsettled => true,
+            Batched::Released(_) => return Err(unexpected_reply()),
+        };
         boxed(self.try_acquire_alone(&request, is_unsettled)).await
     }
 
@@ -70,26 +67,21 @@ impl Backend {
         let key = request.key;
         let fence = self.fence(key)?;
         if let Some(native) = &self.native {
-            let (channel, publish) = self.wake(key)?;
             let check = AclCheck {
-                channel: &channel,
-                publish,
+                channel: &self.channel(key)?,
+                publish: self.publish,
                 subscribes: self.wakeups.is_some(),
             };
-            return boxed(native.try_acquire(request, &check, self.attempting(request))).await;
+            return boxed(native.try_acquire(request, &check, self.conditions(request))).await;
         }
         let (owner, ttl) = (request.owner.expose(), milliseconds(request.ttl));
         let counter_ttl = self.counter_ttl(request.ttl);
         let queue = self.queue(key)?;
-        let (two, three);
-        let keys = if let Some(queue) = &queue {
-            three = [key.as_str(), &fence, queue];
-            &three[..]
-        } else {
-            two = [key.as_str(), &fence];
-            &two
+        let keys: &[&str] = match &queue {
+            Some(queue) => &[key.as_str(), &fence, queue],
+            None => &[key.as_str(), &fence],
         };
-        let usual = [owner, &ttl, &counter_ttl, self.publish()];
+        let usual = [owner, &ttl, &counter_ttl, self.publish.argument()];
         let waiter = queue.as_ref().and_then(|_| self.waiter(request));
         let parking = match (&self.wakeups, &waiter) {
             (Some(wakeups), Some(waiter)) => {
@@ -98,7 +90,7 @@ impl Backend {
             _ => None,
         };
         let (tokens, limit, mut silence, all);
-        let checked = self.acl_checked.load(Ordering::Relaxed);
+        let checked = self.learned.has_permissions.load(Ordering::Relaxed);
         let is_fast_path = request.tokens <= 1 && request.from.is_none() && request.at_most == 1;
         let args = if checked && is_fast_path && waiter.is_none() {
             &usual[..]
@@ -119,14 +111,9 @@ impl Backend {
             &all
         };
         let unanswered = self.leave_unless_answered(key, waiter.as_ref());
-        let reply = self.run_in_order(
-            &scripts::ACQUIRE,
-            keys,
-            2,
-            args,
-            Some(self.attempting(request)),
-        );
-        let reply = match reply.await {
+        let attempt = Request::script(&scripts::ACQUIRE, keys, args, Resend::AfterIdle)
+            .with_conditions(self.conditions(request));
+        let reply = match self.run_in_order(&attempt, 2).await {
             Err(error) if is_unsettled => return Err(after_unsettled_attempt(error)),
             reply => reply?,
         };
@@ -144,7 +131,7 @@ impl Backend {
         match ScriptReply::parse(&reply, &fence)? {
             ScriptReply::Granted(fencing) => {
                 if request.from.is_none() {
-                    self.acl_checked.store(true, Ordering::Relaxed);
+                    self.learned.has_permissions.store(true, Ordering::Relaxed);
                 }
                 self.granted(request, fencing).await
             }
@@ -154,7 +141,7 @@ impl Backend {
             }
             // There is no entry to take over.
             ScriptReply::Owner(Ownership::Absent) => Ok(Attempt::Busy(Busy::default())),
-            _ => Err(unexpected_reply()),
+            ScriptReply::Owner(_) => Err(unexpected_reply()),
         }
     }
 
@@ -165,17 +152,16 @@ impl Backend {
         owner: &Owner,
     ) -> Result<Ownership, BackendError> {
         let pending = self.begin_request();
-        if let Some(answer) = self.join_releases(pending.as_ref(), key, owner)?
-            && let Some(reply) = answer.await?
-        {
-            return reply.ownership();
+        match self.release_in_batch(pending.as_ref(), key, owner).await? {
+            Batched::Released(ownership) => return Ok(ownership),
+            Batched::SendAlone => {}
+            Batched::Granted(_) | Batched::Unsettled => return Err(unexpected_reply()),
         }
-        let (channel, publish) = self.wake(key)?;
+        let channel = self.channel(key)?;
         if let Some(native) = &self.native {
-            let wake = (channel.as_str(), publish);
-            return boxed(native.release(key.as_str(), owner, wake)).await;
+            return boxed(native.release(key.as_str(), owner, &channel, self.publish)).await;
         }
-        let args = [owner.expose(), &channel, publish];
+        let args = [owner.expose(), &channel, self.publish.argument()];
         boxed(self.release_and_wake(key, &args)).await
     }
 
@@ -189,10 +175,13 @@ impl Backend {
         key: &LockKey,
     ) -> Result<Option<Holder>, BackendError> {
         let holder = self.read_holder(key).await?;
-        if !self.allows_eviction && !self.has_granted.load(Ordering::Relaxed) && !key.__is_helper()
+        if !self.allows_eviction
+            && !self.learned.has_granted.load(Ordering::Relaxed)
+            && !key.__is_helper()
         {
-            let attempting = self.attempting_at(key, false);
-            boxed(self.deployment.refuse_eviction(key.as_str(), attempting)).await?;
+            let mut conditions = self.conditions_for_new_holder(key);
+            conditions.marker = None;
+            boxed(self.deployment.refuse_eviction(key.as_str(), conditions)).await?;
         }
         Ok(holder)
     }
@@ -203,9 +192,7 @@ impl Backend {
         if let Some(native) = &self.native {
             return boxed(native.inspect(key.as_str())).await;
         }
-        let keys = [key.as_str(), &fence];
-        let alone = || self.run(&scripts::INSPECT, &keys, &[]);
-        let reply = self.read(Read::Holder, key, alone).await?;
+        let reply = self.read(Read::Holder, key, &fence).await?;
         match ScriptReply::parse(&reply, &fence)? {
             ScriptReply::Busy(holder) => Ok(Some(holder)),
             ScriptReply::Owner(Ownership::Absent) => Ok(None),

@@ -12,14 +12,13 @@ use lock_core::backend::{
 use tokio::runtime::Handle;
 
 use super::Backend;
-use super::requests::after_refusal;
 use crate::errors::unexpected_reply;
 use crate::locks::keys;
 use crate::locks::script_reply::ScriptReply;
 use crate::reply::Reply;
+use crate::scripts;
 use crate::scripts::arguments::argument;
-use crate::scripts::{self, Script};
-use crate::topology::connection::Attempting;
+use crate::topology::{Request, Resend};
 
 /// The holder limit that the scripts use for readers.
 const UNLIMITED: u32 = 1_000_000_000;
@@ -103,7 +102,7 @@ impl Backend {
 
     /// Whether locks have wait queues. Both this backend's settings and the server must allow them.
     pub(super) fn has_queues(&self) -> bool {
-        self.is_ordered() && !self.is_unordered.load(Ordering::Relaxed)
+        self.is_ordered() && !self.learned.is_unordered.load(Ordering::Relaxed)
     }
 
     /// Returns the waiter for `request` if this attempt enters the queue or has a place in it. A
@@ -141,8 +140,8 @@ impl Backend {
 
     async fn leave_queue(&self, key: &LockKey, member: &str) -> Result<(), BackendError> {
         self.leave_again_if_woken(key, member);
-        let (channel, publish) = self.wake(key)?;
-        let args = ["", &channel, publish, member];
+        let channel = self.channel(key)?;
+        let args = ["", &channel, self.publish.argument(), member];
         self.release_and_wake(key, &args).await.map(drop)
     }
 
@@ -206,35 +205,11 @@ impl Backend {
         match reply {
             Reply::List(mut parts) if matches!(parts.first(), Some(Reply::Text(word)) if word == b"unordered") =>
             {
-                self.is_unordered.store(true, Ordering::Relaxed);
+                self.learned.is_unordered.store(true, Ordering::Relaxed);
                 parts.pop().unwrap_or(Reply::Nil)
             }
             reply => reply,
         }
-    }
-
-    /// Runs a script. The keys after the first `needed` ones are for the wait queue. While a
-    /// cluster migrates the slot, they may be on a different node than the lock. The script then
-    /// runs without them.
-    pub(super) async fn run_in_order(
-        &self,
-        script: &Script,
-        keys: &[&str],
-        needed: usize,
-        args: &[&str],
-        attempting: Option<Attempting<'_>>,
-    ) -> Result<Reply, BackendError> {
-        let mut reply = self.try_run_as(script, keys, args, attempting).await?;
-        if self.is_cluster()
-            && let Err(refusal) = &reply
-            && refusal.is_split()
-            && let Some((others, [_, ..])) = keys.split_at_checked(needed)
-        {
-            let is_resent = refusal.may_be_resent();
-            let sent = boxed(self.try_run_as(script, others, args, attempting)).await;
-            reply = after_refusal(is_resent, sent)?;
-        }
-        reply.map_err(|failure| self.request_failed(&failure))
     }
 
     /// Releases a lock or removes a waiter, and wakes the next ones.
@@ -250,10 +225,14 @@ impl Backend {
         let fence = (queue.is_some() && has_waited)
             .then(|| self.fence(key))
             .transpose()?;
-        let keys = [Some(key.as_str()), queue.as_deref(), fence.as_deref()];
-        let keys: Vec<_> = keys.into_iter().flatten().collect();
-        let reply = self.run_in_order(&scripts::RELEASE, &keys, 1, args, None);
-        let released = ScriptReply::parse_ownerships(&reply.await?, 1).pop();
+        let keys: &[&str] = match (&queue, &fence) {
+            (Some(queue), Some(fence)) => &[key.as_str(), queue, fence],
+            (Some(queue), None) => &[key.as_str(), queue],
+            (None, _) => &[key.as_str()],
+        };
+        let request = Request::script(&scripts::RELEASE, keys, args, Resend::AsRelease);
+        let reply = self.run_in_order(&request, 1).await?;
+        let released = ScriptReply::parse_ownerships(&reply, 1).pop();
         released.unwrap_or_else(|| Err(unexpected_reply()))
     }
 }

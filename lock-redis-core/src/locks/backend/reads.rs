@@ -3,91 +3,122 @@
 //! A read joins only a batch that is not sent yet, so it sees every change that the server made
 //! before it began.
 //!
-//! Reads share a call under the same conditions as attempts: see `batches.rs`. A server behind a
+//! Reads share a call under the same conditions as attempts: see `grouping.rs`. A server behind a
 //! sharding proxy would report the locks of the other servers as free, and a job would run twice.
 
-use lock_core::backend::kit::Batches;
+use lock_core::backend::kit::{Batches, boxed};
 use lock_core::backend::{BackendError, LockKey};
 
 use super::Backend;
+use super::grouping::Group;
 use crate::errors::unexpected_reply;
-use crate::locks::keys::Names;
+use crate::locks::keys::{self, Names};
 use crate::reply::Reply;
-use crate::scripts;
+use crate::scripts::{self, Script};
+use crate::topology::{Request, Resend};
 
-/// The open batches of reads, by kind and slot. A reply of `None` means that the read must be sent
-/// alone.
-pub(super) type Reads = Batches<(Read, u16), LockKey, Option<Reply>>;
+/// The open batches of reads.
+pub(super) type Reads = Batches<(Read, Group), LockKey, BatchedRead>;
+
+/// What a batch returns for one read.
+#[derive(Clone)]
+pub(super) enum BatchedRead {
+    Reply(Reply),
+    SendAlone,
+}
 
 /// The script of a read, and its options.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Read {
     Holder,
-    Details {
-        clock: &'static str,
-        has_queue: bool,
-    },
+    Details { has_clock: bool, has_queue: bool },
 }
 
 impl Backend {
-    /// Returns the script's reply for `key`: from a batch if possible, and otherwise from `alone`.
-    /// The caller must have checked that the key can have a [counter](Self::fence).
-    pub(super) async fn read<F: Future<Output = Result<Reply, BackendError>>>(
+    /// Returns the script's reply for `key`, from a batch if possible. `fence` is the key of its
+    /// counter.
+    pub(super) async fn read(
         &self,
         read: Read,
         key: &LockKey,
-        alone: impl FnOnce() -> F,
+        fence: &str,
     ) -> Result<Reply, BackendError> {
         let pending = self.reads.begin();
-        let join = |slot| {
+        let join = |group| {
             self.reads
-                .join((read, slot), key.clone(), self, Self::read_together)
+                .join((read, group), key.clone(), self, Self::read_together)
         };
         if pending.expects_other_reads(key)
-            && let Some(reply) = self.slot_for_batch(key).and_then(join)
-            && let Some(reply) = reply.await?
+            && let Some(response) = self.batch_group(key).and_then(join)
+            && let BatchedRead::Reply(reply) = response.await?
         {
             return Ok(reply);
         }
-        alone().await
+        let queue = read.has_queue().then(|| keys::queue(key)).transpose()?;
+        let keys = Vec::from_iter([key.as_str(), fence].into_iter().chain(queue.as_deref()));
+        let (script, args) = read.script();
+        let request = Request::script(script, &keys, args, Resend::AfterIdle);
+        boxed(self.run_in_order(&request, 2)).await
     }
 
     /// Sends one script call for a batch.
     async fn read_together(
         self,
-        (read, _): (Read, u16),
+        (read, _): (Read, Group),
         locks: Vec<LockKey>,
-    ) -> Vec<Result<Option<Reply>, BackendError>> {
+    ) -> Vec<Result<BatchedRead, BackendError>> {
         if locks.len() == 1 {
-            return vec![Ok(None)];
+            return vec![Ok(BatchedRead::SendAlone)];
         }
-        let count = locks.len().to_string();
-        let (script, args, queue) = match read {
-            Read::Holder => (&scripts::INSPECT, Vec::new(), None),
-            Read::Details { clock, has_queue } => {
-                let queue = has_queue.then_some("queue");
-                (&scripts::DETAILS, vec![clock, &count], queue)
-            }
-        };
+        let queue = read.has_queue().then_some("queue");
         let names = Names::new(locks.iter(), ["fence"].into_iter().chain(queue));
-        let keys = locks.iter().map(LockKey::as_str);
-        let keys: Vec<_> = keys.chain(names.iter()).collect();
-        let result = match self.try_run(script, &keys, &args).await {
-            Ok(Ok(reply)) => match reply.after_word("each") {
+        let keys = Vec::from_iter(locks.iter().map(LockKey::as_str).chain(names.iter()));
+        let (script, args) = read.script();
+        let count = locks.len().to_string();
+        let mut args = args.to_vec();
+        if matches!(read, Read::Details { .. }) {
+            args.push(&count);
+        }
+        let request = Request::script(script, &keys, &args, Resend::AfterIdle);
+        let result = match boxed(self.try_run(&request)).await {
+            Ok(reply) => match reply.after_word("each") {
                 Some(replies) if replies.len() == locks.len() => {
-                    return replies.iter().cloned().map(Some).map(Ok).collect();
+                    let replies = replies.iter().cloned();
+                    return replies.map(BatchedRead::Reply).map(Ok).collect();
                 }
                 _ => Err(unexpected_reply()),
             },
             // The server may accept separate reads, for example if the user lacks the permission
             // for only one of the keys, or while a cluster migrates their slot.
-            Ok(Err(failure)) if failure.is_server_error() => {
-                self.note_cross_slot(&failure);
-                Ok(None)
+            Err(failure) if failure.is_server_error() => {
+                self.grouping.note_cross_slot(&failure);
+                Ok(BatchedRead::SendAlone)
             }
-            Ok(Err(failure)) => Err(self.request_failed(&failure)),
-            Err(error) => Err(error),
+            Err(failure) => Err(self.request_failed(&failure)),
         };
         vec![result; locks.len()]
+    }
+}
+
+impl Read {
+    /// The script, and its arguments for one lock.
+    fn script(self) -> (&'static Script, &'static [&'static str]) {
+        match self {
+            Self::Holder => (&scripts::INSPECT, &[]),
+            Self::Details { has_clock, .. } => (
+                &scripts::DETAILS,
+                if has_clock { &["clock"] } else { &[""] },
+            ),
+        }
+    }
+
+    const fn has_queue(self) -> bool {
+        matches!(
+            self,
+            Self::Details {
+                has_queue: true,
+                ..
+            }
+        )
     }
 }

@@ -2,203 +2,227 @@
 
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::kit::{await_renewals, boxed};
-use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Ownership, Renew, RenewRequest};
+use lock_core::backend::{BackendError, BackendErrorKind, Ownership, Renew, RenewRequest};
 
-use super::Backend;
+use super::grouping::{Group, Grouping};
+use super::{Backend, Tokens};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::unexpected_reply;
 use crate::locks::keys::{Names, check_prefix};
 use crate::locks::script_reply::ScriptReply;
-use crate::scripts;
 use crate::scripts::arguments::milliseconds;
-use crate::topology::repetition::SHORTENS;
-use crate::topology::slot;
+use crate::scripts::{self, SHORTENS};
+use crate::topology::{Request, Resend};
 
-/// All locks share requests.
-const TOGETHER: u8 = 0;
-/// Locks in one slot of a cluster share requests.
-pub(super) const BY_SLOT: u8 = 1;
-/// Each lock has its own request, because a proxy routes scripts by their first key.
-const ALONE: u8 = 2;
+type Renewed = Result<Ownership, BackendError>;
 
-/// Renewals that are sent as one request, each with its index in the whole call.
-type Batch<'a> = Vec<(usize, &'a RenewRequest<'a>)>;
+/// A renewal, and the place for its final result.
+#[derive(Clone, Copy)]
+struct Renewal<'a> {
+    request: &'a RenewRequest<'a>,
+    result: &'a OnceLock<Renewed>,
+}
 
-/// The final result of a renewal, once it is known.
-type Answer = OnceLock<Result<Ownership, BackendError>>;
+impl Renewal<'_> {
+    fn finish(self, result: Renewed) {
+        self.result.get_or_init(|| result);
+    }
+}
+
+/// Whether a request also extends the fencing counters of its locks.
+#[derive(Clone, Copy, PartialEq)]
+enum Counters {
+    Extend,
+    Leave,
+}
 
 impl Backend {
     /// See [`LockBackend::renew`](lock_core::LockBackend::renew).
-    pub(super) async fn renew_all(
+    pub(super) async fn renew_all(&self, requests: &[RenewRequest<'_>]) -> Vec<Renewed> {
+        let results = vec![OnceLock::new(); requests.len()];
+        let renewals = requests.iter().zip(&results);
+        let renewals = renewals.map(|(request, result)| Renewal { request, result });
+        let batches = self.split_into_batches(renewals.clone());
+        let sent = batches.iter().map(|batch| boxed(self.renew_batch(batch)));
+        let has_result = || results.iter().any(|result| result.get().is_some());
+        await_renewals(requests, join_all(sent), has_result).await;
+
+        let held = renewals.filter(|one| matches!(one.result.get(), Some(Ok(Ownership::Held))));
+        self.note_use(held.map(|renewal| renewal.request.key));
+        let timeout = || self.request_failed(&Failure::new(FailureKind::Timeout, "no response"));
+        let or_timeout =
+            |result: OnceLock<_>| result.into_inner().unwrap_or_else(|| Err(timeout()));
+        results.into_iter().map(or_timeout).collect()
+    }
+
+    /// Returns the renewals of each request.
+    fn split_into_batches<'a>(
         &self,
-        renewals: &[RenewRequest<'_>],
-    ) -> Vec<Result<Ownership, BackendError>> {
-        let batches = self.batches(renewals);
-        let answers = vec![Answer::new(); renewals.len()];
-        let requests = batches
-            .iter()
-            .map(|it| boxed(self.renew_batch(it, &answers)));
-        let has_answer = || answers.iter().any(|answer| answer.get().is_some());
-        await_renewals(renewals, join_all(requests), has_answer).await;
-        let answered = renewals.iter().zip(&answers);
-        let held = answered.filter(|(_, answer)| matches!(answer.get(), Some(Ok(Ownership::Held))));
-        self.note_use(held.map(|(renewal, _)| renewal.key));
-        let silence =
-            || Err(self.request_failed(&Failure::new(FailureKind::Timeout, "no response")));
-        let answers = answers.into_iter().map(Answer::into_inner);
-        answers.map(|it| it.unwrap_or_else(silence)).collect()
-    }
-
-    /// Groups renewals into batches of one request each.
-    fn batches<'a>(&self, renewals: &'a [RenewRequest<'a>]) -> Vec<Batch<'a>> {
-        let mut groups: BTreeMap<Result<u16, usize>, Batch<'a>> = BTreeMap::new();
-        for (index, renewal) in renewals.iter().enumerate() {
-            let group = self.shared_slot(renewal.key).ok_or(index);
-            groups.entry(group).or_default().push((index, renewal));
+        renewals: impl Iterator<Item = Renewal<'a>>,
+    ) -> Vec<Vec<Renewal<'a>>> {
+        let mut groups: BTreeMap<Group, Vec<_>> = BTreeMap::new();
+        let mut batches = Vec::new();
+        for renewal in renewals {
+            match self.renewal_group(renewal.request.key) {
+                Some(group) => groups.entry(group).or_default().push(renewal),
+                None => batches.push(vec![renewal]),
+            }
         }
-        let chunks = groups
-            .values()
-            .flat_map(|group| group.chunks(scripts::MAX_RENEWALS));
-        chunks.map(<[_]>::to_vec).collect()
-    }
-
-    /// Keys with the same result can share a request. Returns the key's slot, 0 if slots do not
-    /// matter, or `None` if each key needs its own request.
-    pub(super) fn shared_slot(&self, key: &LockKey) -> Option<u16> {
-        match self.grouping.load(Ordering::Relaxed) {
-            _ if self.is_cluster() => Some(slot(key.as_str())),
-            TOGETHER => Some(0),
-            BY_SLOT => Some(slot(key.as_str())),
-            _ => None,
+        for group in groups.values() {
+            batches.extend(group.chunks(scripts::MAX_RENEWALS).map(<[_]>::to_vec));
         }
+        batches
     }
 
-    /// Renews locks with one request, and retries individually those whose result is uncertain.
-    /// `all` holds the results of the whole call.
-    async fn renew_batch(&self, batch: &[(usize, &RenewRequest<'_>)], all: &[Answer]) {
-        let record =
-            |index: usize, answer| all.get(index).map(|place| place.get_or_init(|| answer));
+    /// Renews locks with one request, and retries alone those whose result is in doubt.
+    async fn renew_batch(&self, batch: &[Renewal<'_>]) {
         if let Some(native) = &self.native {
-            for (&(index, _), answer) in batch.iter().zip(native.renew(batch).await) {
-                record(index, answer);
+            let requests = Vec::from_iter(batch.iter().map(|renewal| renewal.request));
+            for (renewal, result) in batch.iter().zip(native.renew(&requests).await) {
+                renewal.finish(result);
             }
             return;
         }
-        let longest = batch.iter().map(|(_, renewal)| renewal.ttl).max();
-        let with_counters = self.counter_lifetime.is_some_and(|lifetime| {
-            let elapsed = self.created.elapsed();
-            keeps_counters(elapsed, lifetime, longest.unwrap_or_default())
-        });
-        let (answers, refusal) = self.renew_together(batch, with_counters).await;
-        // There may be several servers behind the address, or the slot may be migrating with the
-        // counter on another node. So a lock counts as lost only after a request for it alone.
-        let is_split = refusal.as_ref().is_some_and(Failure::is_split);
-        let is_in_doubt = |answer: &Result<_, BackendError>| match answer {
-            _ if is_split => true,
-            _ if batch.len() == 1 => false,
-            Ok(ownership) => *ownership != Ownership::Held,
-            Err(error) => refusal.is_some() || error.kind() == BackendErrorKind::Conflict,
-        };
-        let grouping = match &refusal {
-            // The slot migration is temporary.
-            Some(failure) if failure.is_split() => TOGETHER,
-            // This is temporary too: the user has changed since, or the lock on the forbidden key
-            // expires.
-            Some(failure) if failure.has_code("NOPERM") => TOGETHER,
-            Some(failure) if failure.has_code("CROSSSLOT") => BY_SLOT,
-            _ => ALONE,
-        };
-        let mut in_doubt = Vec::new();
-        for (&(index, renewal), answer) in batch.iter().zip(answers) {
-            if is_in_doubt(&answer) {
-                in_doubt.push(((index, renewal), answer));
-            } else {
-                record(index, answer);
+        let mut retries = Vec::new();
+        match self.send_renewals(batch, self.counters_for(batch)).await {
+            Ok(results) => {
+                for (&renewal, result) in batch.iter().zip(results) {
+                    // There may be several servers behind the address. So a lock counts as lost
+                    // only after a request for it alone.
+                    if batch.len() > 1 && is_loss(&result) {
+                        retries.push(boxed(self.retry_alone(renewal, result, Grouping::Alone)));
+                    } else {
+                        renewal.finish(result);
+                    }
+                }
+            }
+            Err(failure) => {
+                let error = self.request_failed(&failure);
+                let grouping = grouping_after(&failure, &error, batch.len());
+                for &renewal in batch {
+                    let result = Err(error.clone());
+                    match grouping {
+                        Some(needed) => {
+                            retries.push(boxed(self.retry_alone(renewal, result, needed)))
+                        }
+                        None => renewal.finish(result),
+                    }
+                }
             }
         }
-        let asked = in_doubt.into_iter().map(|(one, first)| async move {
-            let (alone, _) = self.renew_together(&[one], false).await;
-            let alone = alone.into_iter().next();
-            let answer = alone.unwrap_or_else(|| Err(unexpected_reply()));
-            if matches!(answer, Ok(Ownership::Held)) {
-                // Record this immediately, because the caller may give up before the other renewals
-                // have a result.
-                self.grouping.fetch_max(grouping, Ordering::Relaxed);
-            }
+        join_all(retries).await;
+    }
+
+    /// Sends a renewal whose `first` result is in doubt. If the lock is held after all, later
+    /// requests use the `needed` grouping.
+    async fn retry_alone(&self, renewal: Renewal<'_>, first: Renewed, needed: Grouping) {
+        let second = match self.send_renewals(&[renewal], Counters::Leave).await {
+            Ok(mut results) => results.pop().unwrap_or_else(|| Err(unexpected_reply())),
+            Err(failure) => Err(self.request_failed(&failure)),
+        };
+        if matches!(second, Ok(Ownership::Held)) {
+            self.grouping.narrow_to(needed);
+        }
+        match (&first, &second) {
             // A transient failure of the retry does not prove that the first request was not
             // applied.
-            let is_outage = matches!(&answer, Err(it) if it.kind() == BackendErrorKind::Transient);
-            let is_unknown = first
-                .as_ref()
-                .is_err_and(BackendError::may_have_been_applied);
-            record(
-                one.0,
-                if is_outage && is_unknown {
-                    first
-                } else {
-                    answer
-                },
-            );
-        });
-        join_all(asked.map(boxed)).await;
-    }
-
-    /// Sends one request for all of `batch`, and extends their fencing counters if `with_counters`
-    /// is set. Also returns the server's error if separate requests may succeed.
-    async fn renew_together(
-        &self,
-        batch: &[(usize, &RenewRequest<'_>)],
-        with_counters: bool,
-    ) -> (Vec<Result<Ownership, BackendError>>, Option<Failure>) {
-        let all_failed = |error: BackendError| batch.iter().map(|_| Err(error.clone())).collect();
-        match self.try_renewing(batch, with_counters).await {
-            Ok(Ok(answers)) => (answers, None),
-            Ok(Err(failure)) => {
-                let error = self.request_failed(&failure);
-                let is_lasting = error.kind() != BackendErrorKind::Transient;
-                let is_refusal = failure.is_server_error() && (is_lasting || failure.is_split());
-                (all_failed(error), is_refusal.then_some(failure))
+            (Err(unknown), Err(outage))
+                if unknown.may_have_been_applied()
+                    && outage.kind() == BackendErrorKind::Transient =>
+            {
+                renewal.finish(first);
             }
-            Err(error) => (all_failed(error), None),
+            _ => renewal.finish(second),
         }
     }
 
-    /// An outer error means that nothing was sent.
-    async fn try_renewing(
-        &self,
-        batch: &[(usize, &RenewRequest<'_>)],
-        with_counters: bool,
-    ) -> Result<Result<Vec<Result<Ownership, BackendError>>, Failure>, BackendError> {
-        let keys = batch.iter().map(|(_, renewal)| renewal.key.as_str());
-        let locks = batch.iter().map(|(_, renewal)| renewal.key);
-        // A key that cannot have a counter does not stop the renewals of the others.
-        let has_counter = |key| self.check_key(key).and_then(|()| check_prefix(key)).is_ok();
-        let with_counters = with_counters && locks.clone().all(has_counter);
-        let fences = Names::new(locks, with_counters.then_some("fence").into_iter());
-        let keys: Vec<_> = keys.chain(fences.iter()).collect();
-        let lifetime = with_counters.then(|| self.counter_ttl(Duration::ZERO));
-        // Most renewals have the same ttl and mode, which are then sent only once.
-        let terms = batch.iter().map(|(_, renewal)| (renewal.ttl, renewal.how));
-        let is_uniform = terms
-            .clone()
-            .zip(terms.clone().skip(1))
-            .all(|(a, b)| a == b);
-        let terms: Vec<_> = terms
-            .take(if is_uniform { 1 } else { batch.len() })
-            .map(|(ttl, how)| (milliseconds(ttl), how == Renew::Exactly))
-            .collect();
-        let mut args = vec![lifetime.as_deref().unwrap_or_default()];
-        args.extend(batch.iter().map(|(_, renewal)| renewal.owner.expose()));
-        for (ttl, shortens) in &terms {
-            args.extend([ttl.as_str(), if *shortens { SHORTENS } else { "" }]);
+    fn counters_for(&self, batch: &[Renewal<'_>]) -> Counters {
+        let Tokens::Clock { counter_lifetime } = self.tokens else {
+            return Counters::Leave;
+        };
+        let longest_ttl = batch.iter().map(|renewal| renewal.request.ttl).max();
+        let elapsed = self.created.elapsed();
+        // A key that cannot have a counter must not stop the renewals of the others.
+        let has_counter = |renewal: &Renewal<'_>| {
+            let key = renewal.request.key;
+            self.check_key(key).is_ok() && check_prefix(key).is_ok()
+        };
+        if keeps_counters(elapsed, counter_lifetime, longest_ttl.unwrap_or_default())
+            && batch.iter().all(has_counter)
+        {
+            Counters::Extend
+        } else {
+            Counters::Leave
         }
-        let reply = self.try_run(&scripts::RENEW, &keys, &args).await?;
-        Ok(reply.map(|reply| ScriptReply::parse_ownerships(&reply, batch.len())))
+    }
+
+    /// Sends one request for all of `batch`: see `lua/renew.lua`.
+    async fn send_renewals(
+        &self,
+        batch: &[Renewal<'_>],
+        counters: Counters,
+    ) -> Result<Vec<Renewed>, Failure> {
+        let requests = batch.iter().map(|renewal| renewal.request);
+        let locks = requests.clone().map(|request| request.key);
+        let extends_counters = counters == Counters::Extend;
+        let fences = Names::new(
+            locks.clone(),
+            extends_counters.then_some("fence").into_iter(),
+        );
+        let keys = Vec::from_iter(locks.map(|key| key.as_str()).chain(fences.iter()));
+
+        // Most renewals have the same ttl and mode, which are then sent only once.
+        let mut terms = Vec::from_iter(requests.clone().map(|request| (request.ttl, request.how)));
+        if terms.array_windows().all(|[one, next]| one == next) {
+            terms.truncate(1);
+        }
+        let ttls = Vec::from_iter(terms.iter().map(|(ttl, _)| milliseconds(*ttl)));
+        let counter_lifetime = extends_counters.then(|| self.counter_ttl(Duration::ZERO));
+        let mut args = vec![counter_lifetime.as_deref().unwrap_or_default()];
+        args.extend(requests.map(|request| request.owner.expose()));
+        let mut resend = Resend::AfterIdle;
+        for (ttl, (_, how)) in ttls.iter().zip(terms) {
+            if how == Renew::Exactly {
+                args.extend([ttl, SHORTENS]);
+                resend = Resend::Never;
+            } else {
+                args.extend([ttl, ""]);
+            }
+        }
+
+        let request = Request::script(&scripts::RENEW, &keys, &args, resend);
+        let reply = boxed(self.try_run(&request)).await?;
+        Ok(ScriptReply::parse_ownerships(&reply, batch.len()))
+    }
+}
+
+fn is_loss(result: &Renewed) -> bool {
+    match result {
+        Ok(ownership) => *ownership != Ownership::Held,
+        Err(error) => error.kind() == BackendErrorKind::Conflict,
+    }
+}
+
+/// Returns the grouping that later requests need if separate renewals succeed where a batch of
+/// `size` has failed. `None` if separate renewals would fail too.
+fn grouping_after(failure: &Failure, error: &BackendError, size: usize) -> Option<Grouping> {
+    if failure.is_split() {
+        // The slot is migrating, and a counter is on the other node. That is temporary.
+        Some(Grouping::Together)
+    } else if size == 1 || !failure.is_server_error() || error.kind() == BackendErrorKind::Transient
+    {
+        None
+    } else if failure.has_code("NOPERM") {
+        // This is temporary too: the user has changed since, or the forbidden lock expires.
+        Some(Grouping::Together)
+    } else if failure.has_code("CROSSSLOT") {
+        Some(Grouping::BySlot)
+    } else {
+        Some(Grouping::Alone)
     }
 }
 

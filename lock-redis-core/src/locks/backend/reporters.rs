@@ -13,7 +13,7 @@ use lock_core::backend::{LockKey, Moment};
 
 use super::Backend;
 use crate::topology::Deployment;
-use crate::topology::connection::Attempting;
+use crate::topology::admission::{Conditions, MarkerUse};
 use crate::topology::marker::{MarkerId, Recovery};
 
 /// The tasks of one runtime. They end when this is dropped.
@@ -72,16 +72,15 @@ async fn report(
         let (Some((key, last_use)), Some(deployment)) = (last, deployment.upgrade()) else {
             return;
         };
-        let attempting = Attempting {
+        let conditions = Conditions {
             key: Some(&key),
-            recovery: Some(&recovery),
-            marker_slot: None,
-            former_slot: id.1,
-            is_resent: false,
             allows_eviction: true,
-            is_native: false,
+            marker: Some(MarkerUse {
+                former_slot: id.1,
+                ..MarkerUse::new(&recovery)
+            }),
         };
-        deployment.record_use(attempting, &last_use).await;
+        deployment.record_use(conditions, &last_use).await;
     }
 }
 

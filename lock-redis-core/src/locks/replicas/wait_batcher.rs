@@ -12,7 +12,7 @@ use crate::errors::failure::Failure;
 use crate::errors::unexpected_reply;
 use crate::reply::Reply;
 use crate::scripts;
-use crate::topology::{Deployment, Dispatch};
+use crate::topology::{self, Deployment, Dispatch, Resend};
 
 /// How many grants share one `WAIT`. The server runs their writes in about ten milliseconds.
 const MAX_GRANTS: usize = 1000;
@@ -125,10 +125,8 @@ impl WaitBatcher {
         let writes = writes.map(|(index, request)| write(&request.grant, Some(index) == loader));
         let commands: Vec<_> = writes.chain([vec!["WAIT", &min, &milliseconds]]).collect();
         let key = longest.grant.key.as_str();
-        let mut replies = self
-            .deployment
-            .send_all(key, &commands, dispatch, None)
-            .await?;
+        let request = topology::Request::pipeline(key, &commands, dispatch, Resend::AfterIdle);
+        let mut replies = self.deployment.send_all(&request).await?;
 
         let waited = replies.pop().filter(|_| replies.len() == requests.len());
         let waited = waited.ok_or_else(unexpected_reply)?;

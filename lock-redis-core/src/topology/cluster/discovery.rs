@@ -15,7 +15,6 @@ use super::{Cluster, Wait};
 use crate::connect::endpoint::{Address, Endpoint};
 use crate::errors::{cannot_connect, no_connection_within};
 use crate::reply::Reply;
-use crate::topology::connection::not_sent;
 use crate::topology::slots::{self, Range};
 
 impl Cluster {
@@ -83,7 +82,7 @@ impl Cluster {
         };
         match tokio::time::timeout(limit, boxed(self.discover(Wait::Request))).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => self.state().discovery_failure = Some(not_sent(&error)),
+            Ok(Err(error)) => self.state().discovery_failure = Some(error.into()),
             Err(_) => self.refresh_in_background(),
         }
     }

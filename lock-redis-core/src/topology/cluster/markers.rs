@@ -10,8 +10,10 @@ use super::node::{Node, PendingNode, Wait};
 use super::{Cluster, ClusterInfo};
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
-use crate::topology::connection::{Attempting, ManagedConnection, not_sent};
+use crate::topology::admission::Conditions;
+use crate::topology::connection::ManagedConnection;
 use crate::topology::marker::PrefixId;
+use crate::topology::request::Transmission;
 
 impl ClusterInfo {
     /// The slot of the marker on the node that has `slot`, as far as the map knows.
@@ -22,28 +24,24 @@ impl ClusterInfo {
 }
 
 impl Cluster {
-    /// Returns `attempting` with the marker of `node`. A node that only imports its first slot has
+    /// Returns `conditions` with the marker of `node`. A node that only imports its first slot has
     /// no marker, and has lost no lock.
     pub(super) async fn with_marker<'a>(
         &self,
-        attempting: Option<Attempting<'a>>,
+        mut conditions: Conditions<'a>,
         node: &Node,
         is_asking: bool,
-    ) -> Result<Option<Attempting<'a>>, Failure> {
-        let Some(attempting) = attempting.filter(|attempting| attempting.recovery.is_some()) else {
-            return Ok(attempting);
-        };
+    ) -> Result<Conditions<'a>, BackendError> {
+        if conditions.marker.is_none() {
+            return Ok(conditions);
+        }
         let mut marker_slot = self.slots().lowest_slot(&node.address);
         if marker_slot.is_none() && !is_asking {
             // Boxed, because it is rare.
-            let slot = boxed(self.ask_for_lowest_slot(node)).await;
-            marker_slot = slot.map_err(|error| not_sent(&error))?;
+            marker_slot = boxed(self.ask_for_lowest_slot(node)).await?;
         }
-        Ok(Some(Attempting {
-            marker_slot,
-            recovery: marker_slot.and(attempting.recovery),
-            ..attempting
-        }))
+        conditions.marker = marker_slot.and(conditions.marker);
+        Ok(conditions.with_marker_slot(marker_slot))
     }
 
     /// Reads the slot map from a node that is known only from `MOVED`, as after a failover. The
@@ -84,18 +82,23 @@ impl Cluster {
     pub(in crate::topology) async fn admit(
         &self,
         slot: u16,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Result<(), Failure> {
-        let (node, _) = self.follow(slot, None).await?;
-        let marked = self.with_marker(Some(attempting), &node, false).await?;
+        let node = self.node(&self.owner(slot).await?);
+        let conditions = self.with_marker(conditions, &node, false).await?;
         let pending = PendingNode::new(&node);
-        let open = node.open(Wait::Request).await;
-        let open = open.map_err(|error| not_sent(&error))?;
-        let attempting = marked.unwrap_or(attempting);
-        let admitted = node.connection.admit(&open, attempting, false).await;
+        let open = node.open(Wait::Request).await?;
+        let admitted = node
+            .connection
+            .admit(&open, conditions, Transmission::default());
+        let admitted = admitted.await.map(|()| Reply::Nil);
         if let Err(failure) = &admitted {
             self.read_redirection(failure, &node);
         }
-        pending.finish(admitted.map(|()| Reply::Nil)).map(drop)
+        match admitted {
+            Err(failure) if !failure.is_server_error() => pending.finish(Err(failure)),
+            reply => pending.finish(Ok(vec![reply])),
+        }
+        .map(drop)
     }
 }

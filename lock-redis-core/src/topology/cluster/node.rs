@@ -9,7 +9,7 @@ use crate::connect::endpoint::Address;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::is_rejected_with;
 use crate::errors::server_error::is_cluster_down;
-use crate::reply::Reply;
+use crate::reply::Replies;
 use crate::topology::connection::{ManagedConnection, OpenConnection};
 use crate::topology::opening::open_for_request;
 
@@ -57,34 +57,21 @@ impl<'a> PendingNode<'a> {
         Self { node, demotions }
     }
 
-    /// Records the result of one command.
-    pub(super) fn finish(self, result: Result<Reply, Failure>) -> Result<Reply, Failure> {
-        let is_down = is_rejected_with(&result, is_cluster_down);
-        self.record(result, is_down)
-    }
-
-    /// Records the results of pipelined commands.
-    pub(super) fn finish_all(
-        self,
-        result: Result<Vec<Result<Reply, Failure>>, Failure>,
-    ) -> Result<Vec<Result<Reply, Failure>>, Failure> {
-        let mut replies = result.iter().flatten();
-        let is_down = replies.any(|reply| is_rejected_with(reply, is_cluster_down));
-        self.record(result, is_down)
-    }
-
-    /// A reply from a former primary is treated as a timeout, because the new primary may lack the
-    /// change. A node that reports that the cluster `is_down` may be partitioned from it, so it
+    /// Records the result of the request.
+    ///
+    /// A success on a former primary is treated as a timeout, because the new primary may lack the
+    /// change. A node that reports that the cluster is down may be partitioned from it, so it
     /// becomes suspect.
-    fn record<T>(self, result: Result<T, Failure>, is_down: bool) -> Result<T, Failure> {
-        if result.is_ok() && self.node.demotions.load(Ordering::Relaxed) != self.demotions {
+    pub(super) fn finish(self, result: Result<Replies, Failure>) -> Result<Replies, Failure> {
+        let mut replies = result.iter().flatten();
+        let is_demoted = self.node.demotions.load(Ordering::Relaxed) != self.demotions;
+        if is_demoted && replies.clone().any(Result::is_ok) {
             let text = "the cluster node lost its hash slots before the reply arrived";
             return Err(Failure::new(FailureKind::Timeout, text));
         }
-        let has_responded = |failure: &Failure| {
-            failure.is_server_error()
-                || matches!(failure.kind(), FailureKind::Evicts | FailureKind::Paused)
-        };
+        let is_down = replies.any(|reply| is_rejected_with(reply, is_cluster_down));
+        let has_responded =
+            |failure: &Failure| matches!(failure.kind(), FailureKind::Evicts | FailureKind::Paused);
         if !is_down && result.as_ref().err().is_none_or(has_responded) {
             self.node.suspect.store(false, Ordering::Relaxed);
             std::mem::forget(self);

@@ -7,8 +7,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use futures_util::future::{BoxFuture, FutureExt as _, Shared, WeakShared};
+use lock_core::backend::Moment;
 use lock_core::backend::kit::{InspectionTimer, boxed, lock, warn};
-use lock_core::backend::{LockKey, Moment};
 use tokio::sync::OnceCell;
 
 use super::pending::PendingReply;
@@ -17,34 +17,9 @@ use super::{ManagedConnection, OpenConnection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::reply::Reply;
-use crate::topology::admission::{Admission, Decision, Report};
-use crate::topology::marker::{Coverage, MarkerId, PrefixId, Recovery, prune};
-
-/// Marks a request as an attempt, which the server must be fit to grant.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Attempting<'a> {
-    /// The attempt's first lock. All its locks have one prefix. `None` while the backend connects.
-    pub(crate) key: Option<&'a LockKey>,
-    /// `None` if no recovery pause delays the attempt.
-    pub(crate) recovery: Option<&'a Recovery>,
-    /// The slot of the marker, which a cluster sets for each node that it sends the attempt to.
-    pub(crate) marker_slot: Option<u16>,
-    /// The slot of the marker at a holder's last use, which a migration may have changed since.
-    pub(crate) former_slot: Option<u16>,
-    /// Whether an earlier copy of the request may have been applied.
-    pub(crate) is_resent: bool,
-    pub(crate) allows_eviction: bool,
-    /// Whether the backend sends no scripts.
-    pub(crate) is_native: bool,
-}
-
-impl Attempting<'_> {
-    /// The marker that the attempt needs.
-    pub(crate) fn marker(&self) -> Option<MarkerId> {
-        let key = self.recovery.and(self.key)?;
-        Some((PrefixId::of(key), self.marker_slot))
-    }
-}
+use crate::topology::admission::{Admission, Conditions, Decision, Report};
+use crate::topology::marker::{Coverage, MarkerId, prune};
+use crate::topology::request::Transmission;
 
 /// What is known about the server behind one connection.
 #[derive(Default)]
@@ -52,23 +27,22 @@ pub(super) struct Inspection {
     admission: Mutex<Admission>,
     /// The requests in flight, which concurrent attempts with the same marker share. Any of them
     /// can poll a request, and it is dropped with the last of them.
-    requests: Mutex<HashMap<Option<MarkerId>, WeakShared<Request>>>,
+    requests: Mutex<HashMap<Option<MarkerId>, WeakShared<Inspecting>>>,
     /// Whether the server reports another identity on each connection.
     is_unstable: OnceCell<bool>,
 }
 
-type Request = BoxFuture<'static, Result<Report, Failure>>;
+type Inspecting = BoxFuture<'static, Result<Report, Failure>>;
 
 impl ManagedConnection {
-    /// Fails if the attempt must not be sent over `open`. `is_asking` means that a cluster node
-    /// serves the key only after `ASKING`.
+    /// Fails if the attempt must not be sent over `open`.
     pub(in crate::topology) async fn admit(
         &self,
         open: &Arc<OpenConnection>,
-        attempting: Attempting<'_>,
-        is_asking: bool,
+        conditions: Conditions<'_>,
+        transmission: Transmission,
     ) -> Result<(), Failure> {
-        match self.decide(open, attempting, is_asking).await? {
+        match self.decide(open, conditions, transmission).await? {
             Decision::Serve => Ok(()),
             Decision::Pause(pause) => Err(Failure::paused(pause.error(self.server()))),
             Decision::RefuseReplica => {
@@ -85,12 +59,15 @@ impl ManagedConnection {
     /// [`admit`](Self::admit), it accepts a replica, and a server whose inspection fails.
     pub(in crate::topology) async fn refuse_eviction(
         &self,
-        attempting: Attempting<'_>,
+        conditions: Conditions<'_>,
     ) -> Result<(), Failure> {
         let Some(open) = self.current() else {
             return Ok(());
         };
-        match self.decide(&open, attempting, false).await {
+        match self
+            .decide(&open, conditions, Transmission::default())
+            .await
+        {
             Ok(Decision::RefuseEviction(policy)) => Err(self.eviction_failure(&policy)),
             _ => Ok(()),
         }
@@ -104,14 +81,14 @@ impl ManagedConnection {
     async fn decide(
         &self,
         open: &Arc<OpenConnection>,
-        attempting: Attempting<'_>,
-        is_asking: bool,
+        conditions: Conditions<'_>,
+        transmission: Transmission,
     ) -> Result<Decision, Failure> {
-        let known = lock(&open.inspection.admission).decide(attempting, &Moment::now());
+        let known = lock(&open.inspection.admission).decide(conditions, &Moment::now());
         match known {
             Some(decision) => Ok(decision),
             // Boxed, because it is rare.
-            None => boxed(self.decide_anew(open, attempting, is_asking)).await,
+            None => boxed(self.decide_anew(open, conditions, transmission)).await,
         }
     }
 
@@ -138,21 +115,21 @@ impl ManagedConnection {
     async fn decide_anew(
         &self,
         open: &Arc<OpenConnection>,
-        attempting: Attempting<'_>,
-        is_asking: bool,
+        conditions: Conditions<'_>,
+        transmission: Transmission,
     ) -> Result<Decision, Failure> {
         let timer = InspectionTimer::start();
         let Report {
             facts,
             coverage,
             received,
-        } = self.inspect(open, attempting, is_asking).await?;
-        let decision = Decision::new(&facts, coverage, &received, attempting);
+        } = self.inspect(open, conditions, transmission).await?;
+        let decision = Decision::new(&facts, coverage, &received, conditions);
         if let (Decision::Serve, Some(Coverage::NotCovered(reason))) = (&decision, coverage) {
             let text = not_covered(self.server(), reason);
             warn(&format!("{text}: {NOT_COVERED_ADVICE}"));
         }
-        let may_start_again = coverage.is_some() && !attempting.is_resent;
+        let may_start_again = coverage.is_some() && !transmission.is_resent;
         if matches!(decision, Decision::Serve) && may_start_again {
             timer.check(self.server()).map_err(Failure::paused)?;
         }
@@ -163,12 +140,12 @@ impl ManagedConnection {
     pub(in crate::topology) async fn inspect(
         &self,
         open: &Arc<OpenConnection>,
-        attempting: Attempting<'_>,
-        is_asking: bool,
+        conditions: Conditions<'_>,
+        transmission: Transmission,
     ) -> Result<Report, Failure> {
-        let marker = attempting.marker();
+        let marker = conditions.marker_id();
         let new_request = || {
-            let probe = Probe::new(self.server(), attempting, is_asking);
+            let probe = Probe::new(self.server(), conditions, transmission.is_asking);
             request(Arc::clone(open), probe, marker)
         };
         let (request, is_own) = {
@@ -197,7 +174,7 @@ impl ManagedConnection {
     async fn wait_for_report(
         &self,
         open: &Arc<OpenConnection>,
-        request: Shared<Request>,
+        request: Shared<Inspecting>,
     ) -> Result<Report, Failure> {
         let pending = PendingReply::new(self, open, None);
         let result = pending.wait(request).await;
@@ -211,7 +188,11 @@ impl ManagedConnection {
 }
 
 /// Returns a request that runs `probe`, and records its report for later attempts.
-fn request(open: Arc<OpenConnection>, probe: Probe, marker: Option<MarkerId>) -> Shared<Request> {
+fn request(
+    open: Arc<OpenConnection>,
+    probe: Probe,
+    marker: Option<MarkerId>,
+) -> Shared<Inspecting> {
     let request = async move {
         let is_unstable = &open.inspection.is_unstable;
         let report = probe.run(&*open.connection, is_unstable).await?;

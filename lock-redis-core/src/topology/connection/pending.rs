@@ -9,7 +9,7 @@ use super::{ManagedConnection, OpenConnection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::is_rejected_with;
 use crate::errors::server_error::is_missing_permission;
-use crate::reply::Reply;
+use crate::reply::{Replies, Reply};
 use crate::topology::server::Server;
 
 /// A request that has no reply yet. Dropping it counts as a missing reply, even if the caller gave
@@ -20,7 +20,7 @@ pub(super) struct PendingReply<'a> {
     /// `None` once the request is finished.
     reply: Option<kit::PendingReply<'a, Server>>,
     /// Whether there was no reply since a long idle period.
-    pub(super) after_pause: bool,
+    is_after_idle: bool,
     /// How the request fails if its connection is replaced before the reply.
     pub(super) if_replaced: FailureKind,
     /// Whether another server has responded, for a command that any server can serve.
@@ -37,7 +37,7 @@ impl<'a> PendingReply<'a> {
         Self {
             managed,
             open,
-            after_pause: open.begin_request(&since),
+            is_after_idle: open.begin_request(&since),
             if_replaced: FailureKind::Timeout,
             reply: Some(managed.0.pending_reply(open, since)),
             is_answered,
@@ -50,10 +50,17 @@ impl<'a> PendingReply<'a> {
         reply: impl Future<Output = Result<T, Failure>> + Unpin,
     ) -> Result<T, Failure> {
         let replaced = |error: BackendError| Failure::new(self.if_replaced, error.summary());
-        self.open.unless_switched(match &self.reply {
-            Some(pending) => pending.unless_replaced(reply).await.map_err(replaced)?,
+        let result = match &self.reply {
+            Some(pending) => match pending.unless_replaced(reply).await {
+                Ok(result) => result,
+                Err(error) => Err(replaced(error)),
+            },
             None => reply.await,
-        })
+        };
+        match self.open.unless_switched(result) {
+            Err(failure) if self.is_after_idle => Err(failure.after_idle_period()),
+            result => result,
+        }
     }
 
     /// Records the result of one command.
@@ -63,14 +70,20 @@ impl<'a> PendingReply<'a> {
     }
 
     /// Records the results of pipelined commands.
-    pub(super) fn finish_all(self, result: &Result<Vec<Result<Reply, Failure>>, Failure>) {
-        let is_unknown =
-            |reply: &Result<_, _>| reply.as_ref().is_err_and(Failure::is_unknown_error);
+    pub(super) fn finish_all(self, result: &Result<Replies, Failure>) {
         let failure = match result {
-            Ok(replies) if replies.iter().all(is_unknown) => {
-                replies.first().and_then(|reply| reply.as_ref().err())
+            Ok(replies) => {
+                let mut failures = replies.iter().filter_map(|reply| reply.as_ref().err());
+                let unknown = failures
+                    .clone()
+                    .filter(|failure| failure.is_unknown_error());
+                if unknown.count() == replies.len() {
+                    failures.next()
+                } else {
+                    failures.find(|failure| failure.ends_connection())
+                }
             }
-            result => result.as_ref().err(),
+            Err(failure) => Some(failure),
         };
         let mut replies = result.iter().flatten();
         let is_denied = replies.any(|reply| is_rejected_with(reply, is_missing_permission));
@@ -83,7 +96,7 @@ impl<'a> PendingReply<'a> {
         match failure {
             Some(failure) if failure.ends_connection() => self.managed.0.discard(self.open),
             Some(failure) if !failure.is_server_error() => return,
-            _ => self.open.end_pause(),
+            _ => self.open.end_idle_period(),
         }
         match self.reply.take() {
             Some(reply) if failure.is_some_and(Failure::is_unknown_error) => reply.fail(),

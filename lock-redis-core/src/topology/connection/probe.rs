@@ -5,12 +5,11 @@ use lock_core::backend::kit::boxed;
 use lock_core::backend::{LockKey, Moment};
 use tokio::sync::OnceCell;
 
-use super::Attempting;
 use crate::driver::Connection;
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 use crate::scripts;
-use crate::topology::admission::Report;
+use crate::topology::admission::{Conditions, Report};
 use crate::topology::facts::Facts;
 use crate::topology::marker::{Coverage, Marker};
 use crate::topology::server::Server;
@@ -20,7 +19,6 @@ pub(super) struct Probe {
     server: Server,
     key: Option<LockKey>,
     marker: Option<Marker>,
-    is_native: bool,
     is_asking: bool,
 }
 
@@ -36,14 +34,13 @@ pub(crate) fn facts_command(key: Option<&str>, is_native: bool) -> Vec<&str> {
 }
 
 impl Probe {
-    pub(super) fn new(server: &Server, attempting: Attempting<'_>, is_asking: bool) -> Self {
-        let marker = attempting.key.zip(attempting.recovery);
-        let slots = [attempting.marker_slot, attempting.former_slot];
+    pub(super) fn new(server: &Server, conditions: Conditions<'_>, is_asking: bool) -> Self {
+        let marker = conditions.key.zip(conditions.marker);
         Self {
             server: server.clone(),
-            key: attempting.key.cloned(),
-            marker: marker.map(|(key, recovery)| Marker::new(key.prefix(), slots, recovery)),
-            is_native: attempting.is_native,
+            key: conditions.key.cloned(),
+            marker: marker
+                .map(|(key, at)| Marker::new(key.prefix(), [at.slot, at.former_slot], at.recovery)),
             is_asking,
         }
     }
@@ -56,7 +53,7 @@ impl Probe {
     ) -> Result<Report, Failure> {
         let coverage = match &self.marker {
             None => None,
-            Some(_) if self.is_native => Some(Coverage::NATIVE),
+            Some(_) if self.server.endpoint().is_native => Some(Coverage::NATIVE),
             // Without `ASKING`, so that a migration never finds the marker on both nodes.
             Some(marker) => match self.update(marker, connection, is_unstable).await {
                 // The redirection is the marker's, and the attempt must follow only its own.
@@ -90,7 +87,7 @@ impl Probe {
     async fn read_facts(&self, connection: &dyn Connection) -> Result<Facts, Failure> {
         let key = self.key.as_ref().map(LockKey::as_str);
         let mut commands = Vec::from_iter(self.is_asking.then(|| vec!["ASKING"]));
-        commands.push(facts_command(key, self.is_native));
+        commands.push(facts_command(key, self.server.endpoint().is_native));
         let reply = connection.send_all(&commands).await?.pop();
         match reply.unwrap_or(Ok(Reply::Nil)) {
             Ok(reply) => Ok(Facts::from_reply(&reply).unwrap_or_default()),
