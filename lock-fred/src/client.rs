@@ -20,7 +20,6 @@ use tokio::sync::watch;
 
 use crate::connection::{FredConnection, connect_failure};
 use crate::hello::{can_be_inlined, say_hello};
-use crate::sentinel_credentials;
 use crate::subscriber::FredSubscriber;
 use crate::tasks::Tasks;
 
@@ -61,6 +60,16 @@ impl Client for Fred {
         }
     }
 
+    fn sentinel_credentials_advice(&self) -> Option<&'static str> {
+        self.template.as_ref()?;
+        Some(if cfg!(feature = "sentinel-auth") {
+            "sentinels have their own credentials, in `ServerConfig::Sentinel`"
+        } else {
+            "they got the credentials of the primary. To use those in `ServerConfig::Sentinel`, \
+             enable the feature `fred-sentinel-auth` of fencelock, or `sentinel-auth` of lock-fred"
+        })
+    }
+
     async fn connect(&self, server: &Endpoint) -> Result<Box<dyn Connection>, Failure> {
         Ok(Box::new(open(self, server, 1).await?))
     }
@@ -88,7 +97,7 @@ pub(crate) fn deployment(config: Config) -> Deployment {
         }
         ServerConfig::Sentinel { service_name, .. } => {
             let primary = endpoint(&config, address(service_name, 0));
-            let (username, password) = sentinel_credentials::of(&config);
+            let (username, password) = sentinel_credentials(&config);
             let sentinel = Endpoint {
                 username,
                 password,
@@ -110,6 +119,20 @@ pub(crate) fn deployment(config: Config) -> Deployment {
             let address = address(&server.host, server.port);
             Deployment::from_endpoint(endpoint(&config, address))
         }
+    }
+}
+
+/// The user and the password for the sentinels of `config`.
+///
+/// fred has separate ones only with its feature `sentinel-auth`, and otherwise sends those of the
+/// primary. This code can name those fields only if our own feature of that name is enabled.
+fn sentinel_credentials(config: &Config) -> (Option<String>, Option<String>) {
+    match &config.server {
+        #[cfg(feature = "sentinel-auth")]
+        ServerConfig::Sentinel {
+            username, password, ..
+        } => (username.clone(), password.clone()),
+        _ => (config.username.clone(), config.password.clone()),
     }
 }
 

@@ -38,7 +38,6 @@
 mod client;
 mod connection;
 mod hello;
-mod sentinel_credentials;
 mod subscriber;
 mod tasks;
 #[cfg(feature = "tls")]
@@ -76,6 +75,9 @@ impl FredBackend {
     /// A `Config` does not show a later `SELECT` or `AUTH` of your client, or the sentinels that
     /// your client has discovered. So put the database and the credentials into it, and list all
     /// sentinels. The backend resolves host names with the system's resolver.
+    ///
+    /// If your application enables fred's feature `sentinel-auth`, also enable `fred-sentinel-auth`
+    /// of fencelock. Without it, the sentinels get the credentials of the primary.
     ///
     /// In a cluster, waiters poll unless the `version` of `config` is RESP3.
     ///

@@ -35,6 +35,11 @@ pub trait Client: Send + Sync + 'static {
         self.has_tls()
     }
 
+    /// Where the credentials for sentinels belong, if not in a URL.
+    fn sentinel_credentials_advice(&self) -> Option<&'static str> {
+        None
+    }
+
     /// Opens a connection for commands. It never reconnects, and never sends a command twice.
     async fn connect(&self, server: &Endpoint) -> Result<Box<dyn Connection>, Failure>;
 

@@ -83,16 +83,29 @@ async fn the_certificates_of_a_cluster_are_verified_for_its_host_names() {
 }
 
 #[tokio::test]
-async fn sentinels_get_their_own_password() {
-    let password = "sentinel-secret";
-    let sentinel = RedisSentinel::start_with_password(password);
-    let config = ServerConfig::Sentinel {
-        hosts: vec![Server::new("127.0.0.1", sentinel.sentinels[0].port())],
-        service_name: RedisSentinel::NAME.to_owned(),
-        username: None,
-        password: Some(password.to_owned()),
-    };
-    assert_works(with_tls(config, None)).await;
+async fn separate_credentials_for_sentinels_need_our_feature() {
+    let secret = || Some("the-secret".to_owned());
+    for (sentinel, for_sentinels, for_primary) in [
+        (
+            RedisSentinel::start_with_password("the-secret"),
+            secret(),
+            None,
+        ),
+        (RedisSentinel::start(), None, secret()),
+    ] {
+        let server = ServerConfig::Sentinel {
+            hosts: vec![Server::new("127.0.0.1", sentinel.sentinels[0].port())],
+            service_name: RedisSentinel::NAME.to_owned(),
+            username: None,
+            password: for_sentinels,
+        };
+        let mut config = with_tls(server, None);
+        config.password = for_primary;
+        let locks = Locks::new(FredBackend::from_config(config));
+        let error = locks.lock("k").acquire().await.unwrap_err().to_string();
+        assert!(error.contains("`fred-sentinel-auth`"), "{error}");
+        assert!(!error.contains("the-secret"), "{error}");
+    }
 }
 
 #[derive(Debug)]

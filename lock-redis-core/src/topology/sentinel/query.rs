@@ -14,6 +14,9 @@ use crate::reply::Reply;
 /// The minimum time that a sentinel has to accept a connection, whatever the connect timeout is.
 const MIN_CONNECT_TIME: Duration = Duration::from_secs(5);
 
+const CREDENTIALS_ADVICE: &str = "sentinels have their own credentials, in their URLs or in \
+    `sentinelUsername` and `sentinelPassword`";
+
 /// The sentinels to query, and the name under which they monitor the primary.
 pub(super) struct SentinelQuery {
     pub(super) sentinels: Vec<Endpoint>,
@@ -54,7 +57,7 @@ impl SentinelQuery {
         // A TLS error is transient once a login has worked.
         let cause = answer.as_ref().err().and_then(Failure::cause);
         let cause = cause.filter(|cause| *cause == BackendErrorCause::Tls);
-        let advice = match &answer {
+        let mut advice = match &answer {
             Ok(Some(_)) => String::new(),
             Ok(None) => sentinel.scheme_advice().to_owned(),
             Err(failure) => failure.advice().to_owned(),
@@ -66,10 +69,16 @@ impl SentinelQuery {
                 Some(address) => return Ok(address),
                 None => (false, "sent an unexpected reply".to_owned()),
             },
-            Err(failure) if failure.is_about_credentials() => {
-                let advice = "sentinels have their own credentials, in their URLs or in \
-                    `sentinelUsername` and `sentinelPassword`";
-                (true, format!("rejected the credentials: {advice}"))
+            Err(failure) if rejects_credentials(&failure) => {
+                if let Some(own) = sentinel.client.sentinel_credentials_advice() {
+                    advice = own.to_owned();
+                    (true, "rejected the credentials".to_owned())
+                } else {
+                    (
+                        true,
+                        format!("rejected the credentials: {CREDENTIALS_ADVICE}"),
+                    )
+                }
             }
             Err(failure) => (failure.is_lasting(), format!("failed: {}", failure.text())),
             Ok(None) => (false, "does not respond".to_owned()),
@@ -89,6 +98,11 @@ impl SentinelQuery {
 /// The failure if no sentinel has returned a response or an error.
 pub(super) fn no_answer() -> Failure {
     Failure::new(FailureKind::NotSent, "no sentinel responds")
+}
+
+/// A sentinel without a password also rejects a client that sends one.
+fn rejects_credentials(failure: &Failure) -> bool {
+    failure.is_about_credentials() || failure.mentions(&["without any password configured"])
 }
 
 fn address(reply: &Reply) -> Option<Address> {
