@@ -1,4 +1,4 @@
-//! Clusters, Sentinel, replicas, quorums, TLS and Valkey, with fred.
+//! Clusters, Sentinel and TLS, with fred.
 #![cfg(unix)]
 
 mod fred {

@@ -5,6 +5,7 @@ mod redis_rs {
     #[allow(dead_code, reason = "each test target needs a part")]
     pub mod client;
 }
+mod deployment_logic;
 mod deployments;
 #[allow(dead_code, reason = "each test target needs a part")]
 mod setups;

@@ -6,6 +6,7 @@ mod redis_rs {
     pub mod client;
     pub mod from_client;
 }
+mod logic;
 mod suite;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]
 mod support;

@@ -1,7 +1,5 @@
 //! Locks on the primary that sentinels know, also after a failover.
 
-mod switches;
-
 use futures_util::future::join_all;
 use lock_testkit::server::RedisSentinel;
 

@@ -1,24 +1,13 @@
-//! The tests of both clients on one plain server.
+//! The tests of each client on one plain server: connections, resending, logins and subscriptions.
 
-mod batches;
 mod credentials;
-mod eviction;
 mod faults;
-mod fencing;
-mod force;
 mod hung_login;
-mod list;
-mod managed;
 mod mistakes;
 mod proxied;
-mod queue;
-mod reads;
-mod recovery;
 mod runtimes;
 pub mod scale;
 mod security;
 mod urls;
 mod wakeups;
 mod warnings;
-mod wire;
-mod writable_replica;

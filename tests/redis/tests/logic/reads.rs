@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 use lock_core::{ForceRelease as _, Holder, Per, Period};
 
-use crate::suite::batches::send_batches;
+use crate::logic::batches::send_batches;
 use crate::support::*;
 
 /// A client that knows that `url` leads to one server, and has loaded the scripts of reads.

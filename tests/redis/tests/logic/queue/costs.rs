@@ -3,7 +3,7 @@
 use futures_util::future::join_all;
 
 use super::*;
-use crate::suite::batches::send_batches;
+use crate::logic::batches::send_batches;
 
 #[tokio::test]
 async fn a_second_wait_needs_two_attempts_and_no_new_subscription() {

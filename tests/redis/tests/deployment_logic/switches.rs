@@ -2,7 +2,7 @@
 
 use lock_testkit::tcp_proxy::TcpProxy;
 
-use super::{monitor, start};
+use crate::setups::sentinel::{monitor, start};
 use crate::support::stalls::{Late, unless_stalled};
 use crate::support::*;
 

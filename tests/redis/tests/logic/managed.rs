@@ -295,7 +295,7 @@ mod deployments {
     use lock_testkit::server::{Program, RedisCluster};
 
     use super::*;
-    use crate::suite::batches::send_batches;
+    use crate::logic::batches::send_batches;
 
     fn one_node(args: &[&'static str]) -> RedisCluster {
         RedisCluster::with(&RedisOptions::new().with_args(args.iter().copied()), 1, 0)

@@ -2,7 +2,7 @@
 
 use futures_util::future::join_all;
 
-use crate::suite::batches::send_batches;
+use crate::logic::batches::send_batches;
 use crate::support::*;
 
 #[tokio::test]

@@ -8,8 +8,7 @@ use std::time::UNIX_EPOCH;
 use lock_testkit::server::RedisReplicas;
 use lock_testkit::tcp_proxy::TcpProxy;
 
-use super::{is_replicated, use_hours_ago};
-use crate::support::recovery::MARKER;
+use crate::support::recovery::{MARKER, is_replicated, use_hours_ago};
 use crate::support::*;
 
 /// The ttl and the pause. It is longer than a failover and the brief wait of a new server.
