@@ -43,14 +43,14 @@ impl Background {
                 fails_fast: true,
                 ..Caller::current()
             };
-            runtime.spawn(async move {
+            runtime.spawn(boxed(async move {
                 // Declared first and so dropped last, because dropping `task` can start a release.
                 let _counted = counted;
                 let task = pin!(task);
                 if timer::timeout(TASK_LIMIT, caller.run(task)).await.is_none() {
                     on_timeout();
                 }
-            });
+            }));
         }
     }
 

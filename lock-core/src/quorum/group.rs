@@ -101,7 +101,7 @@ impl Group {
         let pauses = errors.iter();
         let pauses = pauses.filter_map(|error| Some((error.pause_left()?, error)));
         let mut pauses: Vec<_> = pauses.collect();
-        pauses.sort_by_key(|(left, _)| *left);
+        pauses.sort_unstable_by_key(|(left, _)| *left);
         let available = self.len().saturating_sub(errors.len());
         let missing = self.majority().saturating_sub(available);
         let (_, error) = pauses.get(missing.checked_sub(1)?)?;

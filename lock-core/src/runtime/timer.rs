@@ -8,7 +8,7 @@
 use std::future::{Future, pending, poll_fn};
 use std::panic::catch_unwind;
 use std::pin::{Pin, pin};
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use tokio::runtime::{Handle, Id};
@@ -53,41 +53,56 @@ pub(crate) fn timeout_from<F: Future + Unpin>(
     mut future: F,
 ) -> impl Future<Output = Option<F::Output>> {
     async move {
-        let mut begun = now;
-        // Created on the first `Pending`, together with the id of its runtime.
-        let mut sleep = pin!(None::<Sleep>);
-        let mut made_on: Option<Id> = None;
-        let mut is_first = true;
-        poll_fn(|context| {
-            if let Poll::Ready(output) = Pin::new(&mut future).poll(context) {
-                return Poll::Ready(Some(output));
-            }
-            let begun = *begun.get_or_insert_with(Moment::now);
-            let is_first = std::mem::take(&mut is_first);
-            let Ok(runtime) = Handle::try_current() else {
-                made_on = None;
-                sleep.set(None);
-                return Poll::Pending;
-            };
-            if made_on != Some(runtime.id()) {
-                let end = if is_first {
-                    // Counts from `begun` on tokio's clock. In a paused test that clock stands
-                    // still while real time counts, and a timer that fired early would fire again
-                    // and again.
-                    begun.after(limit)
-                } else {
-                    let now = Moment::now();
-                    now.after(limit.saturating_sub(begun.until(&now)))
-                };
-                made_on = Some(runtime.id());
-                sleep.set(make_sleep(end.reading()));
-            }
-            match sleep.as_mut().as_pin_mut() {
-                Some(sleep) => sleep.poll(context).map(|()| None),
-                None => Poll::Pending,
-            }
+        let mut timer = Timer {
+            limit,
+            begun: now,
+            made_on: None,
+            is_first_poll: true,
+        };
+        let mut sleep = pin!(None);
+        poll_fn(|context| match Pin::new(&mut future).poll(context) {
+            Poll::Ready(output) => Poll::Ready(Some(output)),
+            Poll::Pending => timer.poll(sleep.as_mut(), context).map(|()| None),
         })
         .await
+    }
+}
+
+/// The part of a timeout that does not depend on its future, and so is compiled only once.
+struct Timer {
+    limit: Duration,
+    begun: Option<Moment>,
+    /// The runtime on which the `Sleep` was created.
+    made_on: Option<Id>,
+    is_first_poll: bool,
+}
+
+impl Timer {
+    /// Creates `sleep` in the first call, and again on each other runtime.
+    fn poll(&mut self, mut sleep: Pin<&mut Option<Sleep>>, context: &mut Context<'_>) -> Poll<()> {
+        let begun = *self.begun.get_or_insert_with(Moment::now);
+        let is_first_poll = std::mem::take(&mut self.is_first_poll);
+        let Ok(runtime) = Handle::try_current() else {
+            self.made_on = None;
+            sleep.set(None);
+            return Poll::Pending;
+        };
+        if self.made_on != Some(runtime.id()) {
+            let end = if is_first_poll {
+                // Counts from `begun` on tokio's clock. In a paused test that clock stands still
+                // while real time counts, and a timer that fired early would fire again and again.
+                begun.after(self.limit)
+            } else {
+                let now = Moment::now();
+                now.after(self.limit.saturating_sub(begun.until(&now)))
+            };
+            self.made_on = Some(runtime.id());
+            sleep.set(make_sleep(end.reading()));
+        }
+        match sleep.as_pin_mut() {
+            Some(sleep) => sleep.poll(context),
+            None => Poll::Pending,
+        }
     }
 }
 

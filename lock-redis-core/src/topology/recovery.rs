@@ -92,7 +92,7 @@ impl Deployment {
         let tags = (0_u32..).step_by(1_234_567).take(16);
         let keys = Vec::from_iter(tags.map(|tag| marker_key(prefix, tag)));
         let commands = Vec::from_iter(keys.iter().map(|key| facts_command(Some(key), false)));
-        let ((connection, _), _switch) = server.connect().await?;
+        let ((connection, _), _switch) = boxed(server.connect()).await?;
         let replies = connection.send_all(&commands).await;
         let mut run_ids = HashSet::new();
         for reply in replies.map_err(|failure| self.request_failed(&failure))? {

@@ -73,7 +73,7 @@ impl SlotMap {
     pub(super) fn owners(&self) -> Vec<Address> {
         let owners = self.ranges.iter().map(|(_, _, owner)| owner);
         let mut owners: Vec<_> = owners.chain(self.moved.values()).collect();
-        owners.sort();
+        owners.sort_unstable();
         owners.dedup();
         owners.into_iter().cloned().collect()
     }
@@ -83,7 +83,7 @@ impl SlotMap {
     }
 
     pub(super) fn replace(&mut self, mut ranges: Vec<Range>) {
-        ranges.sort();
+        ranges.sort_unstable();
         self.ranges = ranges;
         self.moved.clear();
         self.refreshed = Some(Moment::now());

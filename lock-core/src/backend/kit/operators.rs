@@ -1,12 +1,12 @@
 //! The timeout of an operator's calls, which have no operation timeout.
 
-use std::future::poll_fn;
 use std::pin::pin;
-use std::task::Poll;
 use std::time::Duration;
 
-use tokio::task::JoinSet;
+use futures_util::future::{Either, select};
 
+use crate::runtime::boxed::boxed;
+use crate::runtime::task::AbortOnDrop;
 use crate::runtime::threads::SharedRuntime;
 use crate::types::error::BackendError;
 
@@ -30,19 +30,16 @@ pub async fn within<T>(
     let Some(runtime) = SharedRuntime::get() else {
         return call.await;
     };
-    let (mut call, mut timer) = (pin!(call), JoinSet::new());
-    timer.spawn_on(
-        async move { tokio::time::sleep(limit).await },
-        runtime.handle(),
-    );
-    let timed_out = |_| {
-        Err(BackendError::unknown(format!(
+    match select(pin!(call), sleep_on(&runtime, limit)).await {
+        Either::Left((result, _)) => result,
+        Either::Right(_) => Err(BackendError::unknown(format!(
             "no response within {limit:?}"
-        )))
-    };
-    poll_fn(|context| match call.as_mut().poll(context) {
-        Poll::Pending => timer.poll_join_next(context).map(timed_out),
-        answer => answer,
-    })
-    .await
+        ))),
+    }
+}
+
+/// It is not generic, so that tokio's code for the task is compiled once.
+fn sleep_on(runtime: &SharedRuntime, time: Duration) -> AbortOnDrop {
+    let sleep = boxed(async move { tokio::time::sleep(time).await });
+    AbortOnDrop(runtime.handle().spawn(sleep))
 }

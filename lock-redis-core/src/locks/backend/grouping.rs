@@ -26,7 +26,7 @@ pub(super) enum Grouping {
 pub(super) struct LearnedGrouping(AtomicU8);
 
 /// Locks in the same group can share a request.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum Group {
     All,
     Slot(u16),

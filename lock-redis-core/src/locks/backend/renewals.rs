@@ -1,6 +1,6 @@
 //! Renewing locks in batches, with a fallback for servers that reject a batch.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::sync::OnceLock;
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Backend {
         &self,
         renewals: impl Iterator<Item = Renewal<'a>>,
     ) -> Vec<Vec<Renewal<'a>>> {
-        let mut groups: BTreeMap<Group, Vec<_>> = BTreeMap::new();
+        let mut groups: HashMap<Group, Vec<_>> = HashMap::new();
         let mut batches = Vec::new();
         for renewal in renewals {
             match self.renewal_group(renewal.request.key) {

@@ -57,7 +57,7 @@ impl Cluster {
             let mut all = self.slots().owners();
             all.extend(self.state().nodes.keys().cloned());
             all.extend(self.info.seeds.iter().cloned());
-            all.sort();
+            all.sort_unstable();
             all.dedup();
             boxed(self.read_slots(&all, wait, &is_answered)).await
         };

@@ -132,7 +132,7 @@ impl Probe {
     /// closed, and no attempt relies on this result.
     async fn has_other_identity(&self, marker: &Marker, facts: &Facts) -> bool {
         let identity = async {
-            let ((connection, _), _switch) = self.server.connect().await.ok()?;
+            let ((connection, _), _switch) = boxed(self.server.connect()).await.ok()?;
             let command = facts_command(Some(&marker.key), false);
             let reply = connection.send(&command).await.ok()?;
             Facts::from_reply(&reply)?.identity

@@ -1,7 +1,5 @@
 //! Counting the sentinels' votes for the primary.
 
-use std::collections::BTreeMap;
-
 use crate::connect::endpoint::Address;
 use crate::errors::failure::Failure;
 
@@ -10,12 +8,7 @@ use crate::errors::failure::Failure;
 /// A sentinel that fails keeps its vote until another one changes its response. So only a failover
 /// moves the client. An outdated sentinel cannot win just because the up-to-date ones have failed.
 pub(super) struct Votes {
-    sentinels: usize,
-    /// Keyed by the index of the sentinel. `None` if the query failed. A sentinel whose response is
-    /// still pending has no item.
-    answers: BTreeMap<usize, Option<Address>>,
-    /// The address that each sentinel last reported, and the value of `changes` at that time.
-    named: BTreeMap<usize, (Address, u64)>,
+    sentinels: Vec<Sentinel>,
     /// How many times a sentinel has reported a different server than before.
     changes: u64,
     /// Incremented on each [recovery](Self::record_recovery).
@@ -23,12 +16,25 @@ pub(super) struct Votes {
     last_failure: Option<Failure>,
 }
 
+#[derive(Clone, Default)]
+struct Sentinel {
+    last_query: Query,
+    /// The address that it last reported, and the value of `changes` at that time.
+    named: Option<(Address, u64)>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum Query {
+    #[default]
+    Pending,
+    Answered,
+    Failed,
+}
+
 impl Votes {
-    pub(super) const fn new(sentinels: usize) -> Self {
+    pub(super) fn new(sentinels: usize) -> Self {
         Self {
-            sentinels,
-            answers: BTreeMap::new(),
-            named: BTreeMap::new(),
+            sentinels: vec![Sentinel::default(); sentinels],
             changes: 0,
             period: 0,
             last_failure: None,
@@ -40,20 +46,30 @@ impl Votes {
     }
 
     pub(super) fn record_answer(&mut self, sentinel: usize, primary: Address) {
+        let Some(sentinel) = self.sentinels.get_mut(sentinel) else {
+            return;
+        };
         // A first response does not indicate a failover: an outdated sentinel may have started
         // late.
-        let before = self.named.get(&sentinel);
-        if before.is_some_and(|(before, _)| *before != primary) {
+        if sentinel
+            .named
+            .as_ref()
+            .is_some_and(|(before, _)| *before != primary)
+        {
             self.changes = self.changes.wrapping_add(1);
         }
-        self.named.insert(sentinel, (primary.clone(), self.changes));
-        self.answers.insert(sentinel, Some(primary));
+        sentinel.named = Some((primary, self.changes));
+        sentinel.last_query = Query::Answered;
     }
 
     /// Records that a sentinel responds again after a failure. The network may have recovered, so
     /// the earlier failures of the other sentinels are discarded.
     pub(super) fn record_recovery(&mut self) {
-        self.answers.retain(|_, answer| answer.is_some());
+        for sentinel in &mut self.sentinels {
+            if sentinel.last_query == Query::Failed {
+                sentinel.last_query = Query::Pending;
+            }
+        }
         self.period = self.period.wrapping_add(1);
     }
 
@@ -61,19 +77,25 @@ impl Votes {
     pub(super) fn record_failure(&mut self, sentinel: usize, period: u64, failure: Failure) {
         self.last_failure = Some(failure);
         if period == self.period {
-            self.answers.insert(sentinel, None);
+            self.set_last_query(sentinel, Query::Failed);
         } else {
             self.expect_answer(sentinel);
         }
     }
 
-    /// Removes the last response of `sentinel`, so that its vote counts as pending.
+    /// Makes the vote of `sentinel` count as pending.
     pub(super) fn expect_answer(&mut self, sentinel: usize) {
-        self.answers.remove(&sentinel);
+        self.set_last_query(sentinel, Query::Pending);
+    }
+
+    fn set_last_query(&mut self, sentinel: usize, query: Query) {
+        if let Some(sentinel) = self.sentinels.get_mut(sentinel) {
+            sentinel.last_query = query;
+        }
     }
 
     pub(super) fn have_all_failed(&self) -> bool {
-        self.answers.len() == self.sentinels && self.answers.values().all(Option::is_none)
+        self.count(Query::Failed) == self.sentinels.len()
     }
 
     pub(super) fn last_failure(&self) -> Option<Failure> {
@@ -82,34 +104,43 @@ impl Votes {
 
     /// The servers with the most votes so far, in the order of their addresses.
     pub(super) fn leading(&self) -> Vec<Address> {
-        let mut counts = self.counts();
-        let most = counts.values().max().copied();
-        counts.retain(|_, count| Some(*count) == most);
-        counts.into_keys().cloned().collect()
+        let counts = self.counts();
+        let most = counts.iter().map(|(_, count)| *count).max();
+        let leading = counts.into_iter().filter(|(_, count)| Some(*count) == most);
+        leading.map(|(address, _)| address).collect()
     }
 
     /// Like [`leading`](Self::leading), but returns `None` if there is no vote, or if the pending
     /// responses can change the result.
     pub(super) fn leaders(&self) -> Option<Vec<Address>> {
-        let mut ranking: Vec<_> = self.counts().into_values().collect();
+        let mut ranking = Vec::from_iter(self.counts().into_iter().map(|(_, count)| count));
         ranking.sort_unstable();
-        let (most, second) = (ranking.pop()?, ranking.pop().unwrap_or_default());
-        let expected = self.sentinels.saturating_sub(self.answers.len());
+        let most = ranking.pop()?;
+        let second = ranking.pop().unwrap_or_default();
+        let expected = self.count(Query::Pending);
         (expected == 0 || most > second.saturating_add(expected)).then(|| self.leading())
     }
 
-    /// The number of votes for each server.
-    fn counts(&self) -> BTreeMap<&Address, usize> {
-        let mut counts = BTreeMap::<_, usize>::new();
-        let votes = self.answers.iter().filter_map(|(sentinel, answer)| {
-            let (address, changes) = self.named.get(sentinel)?;
-            (answer.is_some() || *changes == self.changes).then_some(address)
-        });
-        for address in votes {
-            let count = counts.entry(address).or_default();
-            *count = count.saturating_add(1);
-        }
-        counts
+    fn count(&self, query: Query) -> usize {
+        let sentinels = self.sentinels.iter();
+        sentinels.filter(|one| one.last_query == query).count()
+    }
+
+    /// The number of votes for each server, in the order of their addresses.
+    fn counts(&self) -> Vec<(Address, usize)> {
+        let mut votes = Vec::from_iter(self.sentinels.iter().filter_map(|sentinel| {
+            let (address, changes) = sentinel.named.as_ref()?;
+            let is_valid = match sentinel.last_query {
+                Query::Pending => false,
+                Query::Answered => true,
+                Query::Failed => *changes == self.changes,
+            };
+            is_valid.then(|| address.clone())
+        }));
+        votes.sort_unstable();
+        let servers = votes.chunk_by(Address::eq);
+        let counts = servers.filter_map(|same| Some((same.first()?.clone(), same.len())));
+        counts.collect()
     }
 }
 

@@ -174,15 +174,15 @@ where
         };
         if let Some(full) = full {
             // The store works on it while other tasks are still joining the next one.
-            runtime.spawn(full.send(sender()));
+            runtime.spawn(boxed(full.send(sender())));
         } else if let Some(number) = new {
             let send = sender();
-            runtime.spawn(async move {
+            runtime.spawn(boxed(async move {
                 let _in_flight = open.in_flight.acquire().await;
                 if let Some(batch) = open.take_when_complete(group, number).await {
                     batch.send(send).await;
                 }
-            });
+            }));
         }
         let no_answer = |_| Err(BackendError::unknown("the batch ended without a response"));
         Some(async move { answer.await.unwrap_or_else(no_answer) })
