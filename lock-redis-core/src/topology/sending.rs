@@ -30,8 +30,7 @@ impl Deployment {
 
     /// Sends a pipeline. Fails if the server has replied to none of its commands.
     pub(crate) async fn send_all(&self, request: &Request<'_>) -> Result<Replies, BackendError> {
-        // Boxed, so that the scripts and the pipelines share one copy of the code.
-        let replies = boxed(self.send(request)).await;
+        let replies = self.send(request).await;
         replies.map_err(|failure| self.request_failed(&failure))
     }
 
