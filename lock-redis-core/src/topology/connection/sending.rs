@@ -111,7 +111,11 @@ impl ManagedConnection {
         }
         let result = transmit(open, &pending, request).await;
         pending.finish_all(&result);
-        let replies = result?;
+        let mut replies = result?;
+        if request.transmission.is_asking {
+            // Only now, because a denied `ASKING` calls for a new login.
+            replies = replies.into_iter().skip(1).step_by(2).collect();
+        }
         if !is_in_step(request, &replies) || replies.iter().flatten().any(reports_demotion) {
             self.0.discard(open);
         }
@@ -119,7 +123,7 @@ impl ManagedConnection {
     }
 }
 
-/// Passes the commands of `request` to the client library.
+/// Passes the commands of `request` to the client library. The replies include those to `ASKING`.
 async fn transmit(
     open: &OpenConnection,
     pending: &PendingReply<'_>,
@@ -140,8 +144,7 @@ async fn transmit(
         _ if request.transmission.is_asking => {
             let after_asking = |command: &Vec<_>| [vec!["ASKING"], command.clone()];
             let pairs = Vec::from_iter(commands.iter().flat_map(after_asking));
-            let replies = pending.wait(open.connection.send_all(&pairs)).await?;
-            Ok(replies.into_iter().skip(1).step_by(2).collect())
+            pending.wait(open.connection.send_all(&pairs)).await
         }
         // A pipeline costs the client libraries several allocations.
         [command] => match pending.wait(open.connection.send(command)).await {

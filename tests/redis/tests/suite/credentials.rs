@@ -188,3 +188,34 @@ async fn renewals_still_share_a_request_after_a_revoked_permission() {
     assert!(are_renewed().await);
     assert_eq!(calls(&server, "evalsha") - before, 1);
 }
+
+/// The command after a denied `ASKING` gets only a redirection.
+#[tokio::test]
+async fn a_revoked_permission_for_asking_causes_a_login_with_the_current_credentials() {
+    let cluster = RedisCluster::start();
+    for node in &cluster.nodes {
+        node.add_user("old", "pw", "~* &* +@all");
+        node.add_user("new", "pw", "~* &* +@all");
+    }
+    let user = Arc::new(std::sync::Mutex::new("old"));
+    let current = Arc::clone(&user);
+    let builder = patient(Backend::cluster(cluster.urls())).with_credentials(move || {
+        let user = (*current.lock().unwrap()).to_owned();
+        std::future::ready(Ok::<_, Infallible>((user, "pw".to_owned())))
+    });
+    let backend = builder.connect().await.unwrap();
+    let lock = key("k");
+    let mine = owner();
+    take(&backend, &lock, &mine).await;
+    let slot = cluster.slot_of("k");
+    let target = (cluster.master_of(slot) + 1) % 3;
+    cluster.begin_move(slot, target);
+    cluster.move_keys(slot, target, 100);
+    let renewal = [RenewRequest::new(&lock, &mine, TTL, Renew::AtLeast)];
+    let is_renewed = async || backend.renew(&renewal).await[0].is_ok();
+    eventually("the old user renews the lock", &is_renewed).await;
+
+    *user.lock().unwrap() = "new";
+    cluster.nodes[target].cli(&["ACL", "SETUSER", "old", "-asking"]);
+    eventually("the new user renews the lock", &is_renewed).await;
+}
