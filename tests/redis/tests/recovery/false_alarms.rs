@@ -4,7 +4,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 
 use lock_testkit::server::RedisReplicas;
 
-use crate::support::recovery::{behind, fake_info, is_replicated, use_hours_ago};
+use crate::support::recovery::*;
 use crate::support::*;
 
 #[tokio::test]
