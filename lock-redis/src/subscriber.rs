@@ -48,8 +48,8 @@ impl RedisSubscriber {
         let connection = connect_for_pubsub(library, server)
             .await
             .map_err(|failure| {
-                // redis-rs also returns this error if the server is full. The password is known to be
-                // correct.
+                // redis-rs also returns this error if the server is full. The password is known to
+                // be correct.
                 if failure.kind() == FailureKind::Auth {
                     Failure::new(FailureKind::NotSent, "the server rejected the connection")
                 } else {

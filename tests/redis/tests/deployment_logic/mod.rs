@@ -1,5 +1,5 @@
-//! The logic for replicas, quorums, Sentinel's votes and Valkey. It runs only with redis-rs, because
-//! both clients share all of that code.
+//! The logic for replicas, quorums, Sentinel's votes and Valkey. It runs only with redis-rs,
+//! because both clients share all of that code.
 
 mod eviction;
 mod native;
