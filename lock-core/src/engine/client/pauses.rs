@@ -3,9 +3,8 @@
 //! Only a queue head sees the error of a paused attempt. The waiters behind it, and the calls that
 //! consist of several waits, learn of the pause from this record.
 //!
-//! The default wait does not count a pause. An explicit limit grows only for a brief wait, by at
-//! most [`BRIEF`]. The record keeps only [`MAX_PAUSES`], so a limited wait ends even if the store
-//! pauses again and again.
+//! The default wait grows by at most two pauses, so it ends even if the store pauses again and
+//! again. An explicit limit grows only for a brief wait, by at most [`BRIEF`].
 
 use std::collections::VecDeque;
 use std::sync::Mutex;
@@ -22,7 +21,7 @@ use crate::types::error::BackendError;
 /// A pause that ends within this time is *brief*: every caller sleeps through it.
 pub(crate) const BRIEF: Duration = RecoveryPause::REPORT_WAIT;
 
-/// The maximum number of pauses that one limited wait sleeps through.
+/// The maximum number of pauses in the record.
 const MAX_PAUSES: usize = 8;
 
 /// Two reports describe the same pause if their ends differ by at most this time.
@@ -41,6 +40,8 @@ pub(crate) struct Pauses {
 struct Span {
     start: Deadline,
     end: Deadline,
+    /// The time from the report to `end`.
+    length: Duration,
 }
 
 impl Pauses {
@@ -63,6 +64,7 @@ impl Pauses {
         latest.push_back(Span {
             start: now.after(known_left),
             end: now.after(left),
+            length: left,
         });
         self.has_any.store(true, Ordering::Relaxed);
         // Unlock before logging, because a subscriber may use locks itself.
@@ -110,7 +112,9 @@ impl Pauses {
         let is_default = retry.has_default_wait();
         let limit = retry.wait_limit().unwrap_or(Duration::MAX);
         let mut total = Duration::ZERO;
+        let mut longest = BRIEF;
         for span in &*lock(&self.latest) {
+            longest = longest.max(span.length);
             let from = span.start.left(start);
             let to = span.end.left(start);
             // An explicit limit does not grow for a pause that would outlast it anyway.
@@ -118,6 +122,10 @@ impl Pauses {
                 total = total.saturating_add(to.min(period).saturating_sub(from));
             }
         }
-        if is_default { total } else { total.min(BRIEF) }
+        total.min(if is_default {
+            longest.saturating_mul(2)
+        } else {
+            BRIEF
+        })
     }
 }
