@@ -25,7 +25,9 @@ pub use lock_core::backend::force::{
     WaiterDetails,
 };
 #[doc(inline)]
-pub use lock_core::backend::{BackendErrorCause, Role, SharedRuntime, UNLIMITED, kit};
+pub use lock_core::backend::{
+    BackendErrorCause, Holders, ReclaimRequest, Role, SharedRuntime, UNLIMITED, kit,
+};
 #[doc(inline)]
 pub use lock_core::{
     AcquireRequest, Attempt, BackendCall, BackendError, BackendErrorKind, BlockingBackend, Busy,

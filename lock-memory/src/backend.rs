@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails};
 use lock_core::backend::kit::JobKeys;
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
-    RenewRequest, Role, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, Holders, LockBackend, LockKey, Owner,
+    Ownership, ReclaimRequest, RenewRequest, Role, Wakeups,
 };
 use lock_core::{Holder, LockError};
 
@@ -362,6 +362,12 @@ impl LockBackend for MemoryBackend {
     }
 
     async fn idle(&self) {}
+
+    async fn reclaim<'a>(&self, _: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Absent)
+    }
+
+    fn add_holders(&self, _: Holders) {}
 }
 
 #[async_trait]

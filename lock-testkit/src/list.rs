@@ -54,6 +54,7 @@ macro_rules! __cases {
                     a_stranger_cannot_renew (Protocol)
                     renewing_after_the_end_does_not_resurrect (Protocol)
                     renewing_after_a_release_does_not_resurrect (Protocol)
+                    reclaiming_without_a_recovery_does_not_resurrect (Protocol)
                     renewing_after_an_eviction_does_not_resurrect [Evict] (Protocol)
                     renewing_after_a_takeover_leaves_the_new_holder_alone [Clock] (Protocol)
                     a_renewal_may_be_for_longer_than_the_grant [AnyTtl] (Protocol)

@@ -157,6 +157,7 @@ async fn the_counters_for_alerts_start_at_zero() {
         "fencelock_losses_total{reason=\"absent\"}",
         "fencelock_losses_total{reason=\"unconfirmed\"}",
         "fencelock_slow_requests_total",
+        "fencelock_reclaims_total",
         "fencelock_recovery_pauses_total",
     ] {
         assert_eq!(crate::scrape(&recorder, series), Some(0.0), "{series}");

@@ -6,9 +6,8 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use async_trait::async_trait;
-use fencelock::backend::LockDetails;
-use fencelock::backend::Role;
 use fencelock::backend::kit::lock;
+use fencelock::backend::{Holders, LockDetails, ReclaimRequest, Role};
 use fencelock::{
     AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Owner,
     Ownership, RenewRequest, Wakeups,
@@ -121,5 +120,13 @@ impl LockBackend for Recorder {
 
     async fn idle(&self) {
         self.backend.idle().await;
+    }
+
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        self.backend.reclaim(request).await
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.backend.add_holders(holders);
     }
 }

@@ -62,8 +62,8 @@ use crate::api::locks::Locks;
 use crate::api::loss_handle::LossHandle;
 use crate::backend::force::LockDetails;
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, Grant, LockBackend, Ownership, RenewRequest, Role,
-    Wakeups,
+    AcquireRequest, Attempt, Capabilities, Grant, Holders, LockBackend, Ownership, ReclaimRequest,
+    RenewRequest, Role, Wakeups,
 };
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::fencing::{FencingRange, FencingToken};
@@ -196,4 +196,10 @@ impl LockBackend for NoStore {
     }
 
     async fn idle(&self) {}
+
+    async fn reclaim<'a>(&self, _: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Absent)
+    }
+
+    fn add_holders(&self, _: Holders) {}
 }

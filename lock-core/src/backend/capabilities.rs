@@ -79,6 +79,12 @@ pub struct Capabilities {
     /// A candidate with a [standby interval](crate::Election::with_standby_interval) waits outside
     /// the queue of such a store too, and relies on a subscription without a place.
     pub unqueued_waiters: bool,
+    /// After it may have lost entries, the store grants no new lock for this long. A lock is then
+    /// renewed at least three times within that time, so that its holder learns of a loss first.
+    pub recovery_pause: Option<Duration>,
+    /// During its [`recovery_pause`](Self::recovery_pause), the store gives lost entries back to
+    /// their holders: see [`LockBackend::reclaim`](super::LockBackend::reclaim).
+    pub reclaim: bool,
 }
 
 impl Capabilities {
@@ -104,6 +110,8 @@ impl Capabilities {
             batched_reads: false,
             watched_expiry: false,
             unqueued_waiters: false,
+            recovery_pause: None,
+            reclaim: false,
         }
     }
 
@@ -230,6 +238,20 @@ impl Capabilities {
     #[must_use]
     pub const fn with_unqueued_waiters(mut self, unqueued_waiters: bool) -> Self {
         self.unqueued_waiters = unqueued_waiters;
+        self
+    }
+
+    /// Declares how long the store grants no new lock after it may have lost entries.
+    #[must_use]
+    pub const fn with_recovery_pause(mut self, recovery_pause: Option<Duration>) -> Self {
+        self.recovery_pause = recovery_pause;
+        self
+    }
+
+    /// Declares whether the store gives lost entries back to their holders.
+    #[must_use]
+    pub const fn with_reclaim(mut self, reclaim: bool) -> Self {
+        self.reclaim = reclaim;
         self
     }
 }

@@ -1,6 +1,7 @@
 //! The requests to a store, and its responses.
 
 use std::fmt::{self, Debug};
+use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -176,6 +177,9 @@ pub struct Grant {
     /// queue at present. lock-core then prevents the starvation of other processes' waiters itself,
     /// until a "busy" response includes a place in the queue.
     pub is_unordered: bool,
+    /// After a hand-over with [`AcquireRequest::from`]: the holder's limit, which it has inherited.
+    /// Without it, that holder cannot [reclaim](super::LockBackend::reclaim) its entry.
+    pub at_most: Option<NonZeroU32>,
 }
 
 impl Grant {
@@ -185,7 +189,15 @@ impl Grant {
         Self {
             fencing,
             is_unordered: false,
+            at_most: None,
         }
+    }
+
+    /// Sets the limit that the holder has inherited in a hand-over.
+    #[must_use]
+    pub const fn with_at_most(mut self, at_most: u32) -> Self {
+        self.at_most = NonZeroU32::new(at_most);
+        self
     }
 
     /// Sets whether the store may keep no queue at present.
@@ -332,6 +344,17 @@ impl<'a> RenewRequest<'a> {
     pub const fn with_patience(mut self, patience: Option<Duration>) -> Self {
         self.patience = patience;
         self
+    }
+
+    /// How long a guard may rely on the entry after this renewal.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn held_for(&self) -> Duration {
+        if self.is_final {
+            Duration::ZERO
+        } else {
+            self.ttl
+        }
     }
 }
 

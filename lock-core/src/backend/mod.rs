@@ -23,6 +23,8 @@ pub use self::messages::{
     WaitKind,
 };
 pub(crate) use self::messages::{MAX_SILENCE, USUAL_SILENCE};
+pub(crate) use self::recovery::HeldLocks;
+pub use self::recovery::{Holders, ReclaimRequest};
 pub use self::role::Role;
 pub use crate::runtime::clock::{Deadline, Moment};
 pub use crate::runtime::threads::SharedRuntime;
@@ -38,6 +40,7 @@ mod messages;
 pub mod observed;
 #[doc(hidden)]
 pub mod plaintext_password;
+mod recovery;
 mod role;
 pub mod threaded;
 
@@ -60,7 +63,8 @@ pub mod threaded;
 ///    belongs to its owner, and outlives the client that created it. Tests:
 ///    `expiry::an_entry_lasts_at_least_its_ttl`, `expiry::an_entry_outlives_its_guard`,
 ///    `expiry::an_entry_outlives_the_client_that_took_it`.
-/// 4. Only [`try_acquire`](LockBackend::try_acquire) creates an entry. Tests:
+/// 4. Only [`try_acquire`](LockBackend::try_acquire) and [`reclaim`](LockBackend::reclaim) create
+///    an entry. Tests:
 ///    `renewal::renewing_after_the_end_does_not_resurrect`,
 ///    `renewal::renewing_after_a_release_does_not_resurrect`.
 /// 5. A request changes an entry only if it belongs to the owner in the request. The whole owner is
@@ -293,6 +297,37 @@ pub trait LockBackend: Debug + Send + Sync + 'static {
     /// [`Quorum`](crate::Quorum) to its slow members. [`Locks::shutdown`](crate::Locks::shutdown)
     /// calls it if [`Capabilities::background`] is set.
     async fn idle(&self) {}
+
+    /// Gives a holder the entry back that a restart or a failover has lost. lock-core calls it if
+    /// [`Capabilities::reclaim`] is set, and a renewal or a release has not found the entry.
+    ///
+    /// [`Ownership::Held`] means that the owner has its entry again, and that nobody else has had
+    /// the lock. After any other result the lock is lost. The default implementation refuses.
+    ///
+    /// It must refuse unless the store has begun a recovery pause after
+    /// [`confirmed`](ReclaimRequest::confirmed), so that it undoes neither a release nor a
+    /// deletion. Test: `renewal::reclaiming_without_a_recovery_does_not_resurrect`.
+    ///
+    /// The suite cannot restart a store, so test these rules yourself:
+    ///
+    /// - It refuses if the request reaches the store after its [`end`](ReclaimRequest::end).
+    /// - It refuses if the store has issued a greater fencing token for this lock, or has no room
+    ///   for the holder. It replaces no entry, and ignores the queue.
+    /// - The restored entry lasts until `end`, and later grants get greater tokens.
+    /// - With [`only_asks`](ReclaimRequest::only_asks), it returns the same result, and restores
+    ///   nothing.
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        let _ = request;
+        Ok(Ownership::Absent)
+    }
+
+    /// Tells a store with a [`Capabilities::recovery_pause`] whose locks to
+    /// [check](Holders::check_all) after a restart or a failover. lock-core calls it once for each
+    /// [`Locks`](crate::Locks). A backend that wraps another one forwards it, or else holders learn
+    /// of such an event only at their next renewal.
+    fn add_holders(&self, holders: Holders) {
+        let _ = holders;
+    }
 }
 
 /// Wakes the waiters of a key.

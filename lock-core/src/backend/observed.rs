@@ -9,7 +9,8 @@ use async_trait::async_trait;
 
 use crate::backend::force::LockDetails;
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Role, Wakeups,
+    AcquireRequest, Attempt, Capabilities, Holders, LockBackend, Ownership, ReclaimRequest,
+    RenewRequest, Role, Wakeups,
 };
 use crate::runtime::clock::Moment;
 use crate::telemetry::catch_panic;
@@ -216,6 +217,16 @@ impl<B: LockBackend> LockBackend for Observed<B> {
             outcome,
         )
         .await
+    }
+
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        let call = self.backend.reclaim(request);
+        self.observe("reclaim", Some(request.key), 1, call, ownership_outcome)
+            .await
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.backend.add_holders(holders);
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -10,7 +10,7 @@ use std::sync::{Arc, RwLock};
 
 use tokio::runtime::{Handle, Id};
 
-use crate::backend::LockBackend;
+use crate::backend::{HeldLocks, Holders, LockBackend};
 use crate::engine::client::StoreClient;
 use crate::engine::queue::{Holding, WaitQueues};
 use crate::engine::schedule::{Schedule, Scheduled};
@@ -38,12 +38,16 @@ pub(crate) struct Context<L: Holding + Scheduled> {
 impl<L: Holding + Scheduled> Context<L> {
     pub(crate) fn new(backend: Arc<dyn LockBackend>) -> Arc<Self> {
         let store = StoreClient::new(backend);
-        Arc::new(Self {
+        let context = Arc::new(Self {
             queues: WaitQueues::new(store.has_wakeups(), store.capabilities.order),
             store: Arc::new(store),
             process: std::process::id(),
             schedules: RwLock::default(),
-        })
+        });
+        context
+            .store
+            .add_holders(Holders(Arc::<Self>::downgrade(&context)));
+        context
     }
 
     /// Returns the timer queue for the leases of the current runtime, and creates it if necessary.
@@ -101,6 +105,17 @@ impl<L: Holding + Scheduled> Context<L> {
             self.queues.close();
             self.leases().iter().for_each(release);
         });
+    }
+}
+
+impl<L: Holding + Scheduled> HeldLocks for Context<L> {
+    fn holds_any(&self) -> bool {
+        let schedules = unpoisoned(self.schedules.read());
+        schedules.iter().any(|(_, schedule)| !schedule.is_empty())
+    }
+
+    fn check_all(&self) {
+        self.leases().iter().for_each(L::check_now);
     }
 }
 

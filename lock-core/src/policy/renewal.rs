@@ -14,6 +14,9 @@ const MAX_PER_TTL: u32 = 100;
 ///
 /// A failed renewal does not move the deadline, and is retried until the deadline.
 ///
+/// If the ttl exceeds the store's [recovery pause](crate::Capabilities::recovery_pause), the entry
+/// is also checked three times per pause, or twice with `per_ttl(2)`. A check does not extend it.
+///
 /// ```
 /// # extern crate lock_core as fencelock;
 /// use std::time::Duration;

@@ -35,7 +35,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::backend::{
-    AcquireRequest, Attempt, Capabilities, LockBackend, Ownership, RenewRequest, Wakeups,
+    AcquireRequest, Attempt, Capabilities, Holders, LockBackend, Ownership, RenewRequest, Wakeups,
 };
 use crate::runtime::boxed::boxed;
 use crate::types::error::{BackendError, BackendErrorKind, LockError};
@@ -239,6 +239,14 @@ impl LockBackend for Quorum {
             .with_background(true)
             .with_watched_expiry(of_members().any(|store| store.watched_expiry))
             .with_pause(of_members().filter_map(|store| store.pause).max())
+            .with_recovery_pause(of_members().filter_map(|store| store.recovery_pause).min())
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        let members = self.members.iter();
+        for member in members.filter(|member| member.capabilities.recovery_pause.is_some()) {
+            member.backend.add_holders(holders.clone());
+        }
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

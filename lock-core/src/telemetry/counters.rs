@@ -12,5 +12,6 @@ pub(crate) fn register() {
         }
         metric!(counter("fencelock_slow_requests_total").increment(0));
         metric!(counter("fencelock_recovery_pauses_total").increment(0));
+        metric!(counter("fencelock_reclaims_total").increment(0));
     });
 }

@@ -18,6 +18,7 @@
 //! | `fencelock_releases_total` | counter | `outcome` |
 //! | `fencelock_slow_requests_total` | counter | |
 //! | `fencelock_recovery_pauses_total` | counter | |
+//! | `fencelock_reclaims_total` | counter | |
 //! | `fencelock_quorum_failures_total` | counter | `member` |
 #![cfg_attr(
     not(all(feature = "tracing", feature = "metrics")),
@@ -350,6 +351,20 @@ pub(crate) fn recovery_pause(error: &BackendError) {
     report.send();
     #[cfg(feature = "metrics")]
     catch_panic(|| metric!(counter("fencelock_recovery_pauses_total").increment(1)));
+}
+
+/// The store had lost the entry of `key`, and has confirmed that nobody else has had the lock.
+pub(crate) fn reclaimed(key: &LockKey, names_key: bool) {
+    catch_panic(|| {
+        #[cfg(feature = "tracing")]
+        tracing::info!(
+            target: "fencelock",
+            key = names_key.then(|| tracing::field::display(key)),
+            "a lock is still held after a restart or a failover of its store"
+        );
+        #[cfg(feature = "metrics")]
+        metric!(counter("fencelock_reclaims_total").increment(1));
+    });
 }
 
 /// The deadline of a held lock is capped, because a request to shorten it may still reach the

@@ -8,9 +8,10 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use lock_core::backend::ReclaimRequest;
 use lock_core::{
-    Attempt, BackendError, LockBackend, LockError, LockKey, LossReason, MAX_TTL, Moment, Owner,
-    Ownership, Renew, RenewRequest, RenewalPolicy,
+    Attempt, BackendError, FencingToken, LockBackend, LockError, LockKey, LossReason, MAX_TTL,
+    Moment, Owner, Ownership, Renew, RenewRequest, RenewalPolicy,
 };
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::yield_now;
@@ -92,6 +93,31 @@ pub async fn renewing_after_a_release_does_not_resurrect<F: Fixture>(fixture: F)
     take(&fixture, &client, &key, &owner, HOLD).await;
     assert_eq!(release(&client, &key, &owner).await, Ownership::Held);
     assert_stays_away(&fixture, &client, &key, &owner).await;
+}
+
+/// Only a restart or a failover lets a holder reclaim its entry. A store without
+/// [`Capabilities::reclaim`](lock_core::Capabilities::reclaim) always refuses.
+pub async fn reclaiming_without_a_recovery_does_not_resurrect<F: Fixture>(fixture: F) {
+    let client = fixture.client().await;
+    let key = key(&fixture, "k");
+    let owner = owner();
+    let grant = take(&fixture, &client, &key, &owner, HOLD).await;
+    let token = grant
+        .fencing
+        .map_or(FencingToken::new(1), |tokens| tokens.last());
+    let confirmed = Moment::now();
+    assert_eq!(release(&client, &key, &owner).await, Ownership::Held);
+    for only_asks in [true, false] {
+        let mut request =
+            ReclaimRequest::new(&key, &owner, token, confirmed, confirmed.after(HOLD));
+        request.only_asks = only_asks;
+        let result = client.reclaim(request).await;
+        assert!(
+            !matches!(result, Ok(Ownership::Held)),
+            "{key} was reclaimed without a recovery"
+        );
+        assert!(is_free(&client, &key).await, "a reclaim recreated {key}");
+    }
 }
 
 /// A renewal does not recreate an entry that was deleted.

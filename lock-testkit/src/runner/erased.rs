@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::Role;
 use lock_core::backend::force::LockDetails;
+use lock_core::backend::{Holders, ReclaimRequest};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, ForceRelease, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -203,5 +204,13 @@ impl LockBackend for Client {
 
     async fn idle(&self) {
         self.0.idle().await;
+    }
+
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        self.0.reclaim(request).await
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.0.add_holders(holders);
     }
 }

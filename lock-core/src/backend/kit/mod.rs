@@ -77,6 +77,7 @@ pub use {
     self::per_runtime::current_runtime,
     self::record_facts::RecordFacts,
     self::recovery::{InspectionTimer, Pause, RecoveryPause, ServerHistory},
+    self::recovery::{MarkerActivity, Sighting, WatchedServer, Watcher},
     crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},
 };

@@ -330,12 +330,16 @@ impl PendingAttempt {
     }
 
     fn into_lease(self, grant: Grant, now: Moment) -> Arc<Lease> {
+        let grant = match self.from {
+            Some(_) => grant,
+            None => grant.with_at_most(self.at_most),
+        };
         Lease::new(
             self.context,
             self.schedule,
             self.key,
             self.owner,
-            grant.fencing,
+            grant,
             self.options,
             self.linger,
             self.at_most == 1 && self.from.is_none(),

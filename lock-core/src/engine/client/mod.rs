@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use crate::backend::{Capabilities, LockBackend, Ownership, UNLIMITED, Wakeups};
+use crate::backend::{Capabilities, Holders, LockBackend, Ownership, UNLIMITED, Wakeups};
 use crate::engine::shutdown::{Call, InFlight};
 use crate::policy::Timeouts;
 use crate::runtime::timer;
@@ -147,6 +147,13 @@ impl StoreClient {
 
     pub(crate) fn address(&self) -> Option<String> {
         self.backend.address()
+    }
+
+    /// Lets a store with a recovery pause check the locks of `holders`.
+    pub(crate) fn add_holders(&self, holders: Holders) {
+        if self.capabilities.recovery_pause.is_some() {
+            self.backend.add_holders(holders);
+        }
     }
 
     pub(crate) fn has_wakeups(&self) -> bool {

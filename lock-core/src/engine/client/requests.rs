@@ -27,7 +27,9 @@ use tokio::runtime::Handle;
 
 use super::{Outcome, RequestPermit, StoreClient};
 use crate::backend::force::LockDetails;
-use crate::backend::{AcquireRequest, Attempt, Ownership, Place, Renew, RenewRequest, Wakeup};
+use crate::backend::{
+    AcquireRequest, Attempt, Ownership, Place, ReclaimRequest, Renew, RenewRequest, Wakeup,
+};
 use crate::policy::Timeouts;
 use crate::runtime::boxed::boxed;
 use crate::runtime::call_context::Caller;
@@ -226,6 +228,12 @@ impl StoreClient {
         budget: Budget,
     ) -> impl Future<Output = Outcome<Ownership>> {
         self.send("release", self.backend.release(key, owner), budget)
+    }
+
+    /// Asks for an entry that the store has lost. Returns whether the owner has the lock.
+    pub(crate) async fn reclaim(&self, request: ReclaimRequest<'_>, budget: Budget) -> bool {
+        let outcome = self.send("reclaim", self.backend.reclaim(request), budget);
+        matches!(outcome.await, Outcome::Answered(Ownership::Held))
     }
 
     /// Applies the limit on concurrent requests to a read. Waits at most `time_to_spare` for a free

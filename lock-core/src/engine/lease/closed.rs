@@ -99,7 +99,10 @@ impl ClosedLease {
             let sent = self.validity.sending(sent, ttl, Renew::AtLeast);
             let outcome = store.renew_one(lease.request(&sent), budget).await;
             if outcome.loss().is_some() {
-                return;
+                match lease.start_reclaim(&mut self.validity, Moment::now()) {
+                    Some(request) if lease.send_reclaim(request).await => continue,
+                    _ => return,
+                }
             }
             let resends = store.capabilities.resends;
             self.validity

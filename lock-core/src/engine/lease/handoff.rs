@@ -18,6 +18,7 @@
 //! If no task is waiting when the guard is released, the lease may keep its entry briefly, in case
 //! a waiter arrives: see `linger.rs`.
 
+use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -48,24 +49,31 @@ pub(super) struct HandoffChain {
     /// Whether the grant created the entry of an exclusive lock. It is false for a reader, a
     /// semaphore, and an entry that was taken over with a ticket: see `pin.rs`.
     pub(super) is_new_exclusive: bool,
+    /// The holder's limit. After a hand-over, only the store can tell it.
+    pub(super) at_most: Option<NonZeroU32>,
 }
 
 impl HandoffChain {
-    pub(super) fn new(since: Moment, linger: Duration, is_new_exclusive: bool) -> Self {
+    pub(super) fn new(
+        since: Moment,
+        linger: Duration,
+        is_new_exclusive: bool,
+        at_most: Option<NonZeroU32>,
+    ) -> Self {
         Self {
             since,
             handoffs: 0,
             linger: micros(linger),
             is_new_exclusive,
+            at_most,
         }
     }
 
     fn next(self, linger: Duration) -> Self {
         Self {
-            since: self.since,
             handoffs: self.handoffs.saturating_add(1),
             linger: self.linger.min(micros(linger)),
-            is_new_exclusive: self.is_new_exclusive,
+            ..self
         }
     }
 

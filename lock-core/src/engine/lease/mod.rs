@@ -18,6 +18,7 @@
 //! | `state.rs` | the data behind the lease's mutex |
 //! | `renewal.rs` | when one lease is renewed, and what happens after the response |
 //! | `renewer.rs` | the task that sends the renewals of many leases in one call |
+//! | `reclaim.rs` | getting back an entry that the store has lost |
 //! | `permit.rs` | one request at a time for each lease |
 //! | `update.rs` | extending and shortening the entry |
 //! | `handoff.rs` | the hand-off of the lease to the next waiter of this process |
@@ -36,6 +37,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::sync::futures::OwnedNotified;
 
+use crate::backend::Grant;
 use crate::backend::{Ownership, RenewRequest};
 use crate::engine::client::{InFlightCall, Outcome, StoreClient};
 use crate::engine::context;
@@ -60,6 +62,7 @@ mod keep;
 mod linger;
 mod permit;
 mod pin;
+mod reclaim;
 mod release;
 mod renewal;
 mod renewer;
@@ -162,7 +165,7 @@ impl Lease {
         schedule: Arc<Schedule>,
         key: LockKey,
         owner: Owner,
-        fencing: Option<FencingRange>,
+        grant: Grant,
         options: ResolvedOptions,
         linger: Duration,
         is_new_exclusive: bool,
@@ -174,8 +177,8 @@ impl Lease {
             schedule,
             key,
             owner,
-            fencing,
-            chain: HandoffChain::new(now, linger, is_new_exclusive),
+            fencing: grant.fencing,
+            chain: HandoffChain::new(now, linger, is_new_exclusive, grant.at_most),
             options,
             changed: OnceLock::new(),
             state: Mutex::new(State::new(Validity::new(sent, options.ttl()), sent)),
@@ -416,7 +419,7 @@ mod tests {
     #[test]
     #[cfg(target_pointer_width = "64")]
     fn a_lease_is_small() {
-        assert!(size_of::<Lease>() <= 328, "{}", size_of::<Lease>());
+        assert!(size_of::<Lease>() <= 360, "{}", size_of::<Lease>());
     }
 
     /// A batch reads the clock once for all its responses, so the holder may have seen a later
@@ -435,7 +438,7 @@ mod tests {
             schedule,
             key,
             owner,
-            None,
+            Grant::default(),
             options,
             Duration::ZERO,
             true,

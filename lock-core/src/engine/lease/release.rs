@@ -6,20 +6,23 @@
 //! caller that closes a lease is responsible for its entry, so a drop, a shutdown and a release can
 //! safely race.
 
+use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
+use futures_util::future::Either;
 
 use super::state::{EntryState, Transfer};
 use super::unnoticed::{Releasing, UnnoticedLoss};
 use super::work_end::WorkEnd;
 use super::{HeadPosition, Lease, Schedule};
 use crate::backend::Ownership;
-use crate::engine::client::{Budget, InFlightCall, PendingRelease};
+use crate::engine::client::{Budget, InFlightCall, Outcome, PendingRelease};
 use crate::engine::queue::OFFER_TIMEOUT;
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::policy::validity;
+use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::shield::Shield;
 use crate::runtime::yielding::let_ready_tasks_run;
@@ -179,7 +182,8 @@ impl Lease {
 
     /// Sends the release, and waits at most one operation timeout for the response. The timeout
     /// counts from `now`, which must be current: the caller must not await between reading the
-    /// clock and calling this method.
+    /// clock and calling this method. If the entry is missing, a second request within the same
+    /// timeout may ask whether a restart has lost it.
     pub(super) fn send_release(
         &self,
         now: Moment,
@@ -187,13 +191,25 @@ impl Lease {
         let store = self.store();
         let timeouts = self.options.timeouts();
         let budget = Budget::since(now, timeouts.usual).for_lock(timeouts);
-        store
-            .release(&self.key, &self.owner, budget)
-            .map(|outcome| {
-                let response = outcome.into_result(&self.key);
-                store.count_release(&self.key, &response);
-                response
-            })
+        let release = store.release(&self.key, &self.owner, budget);
+        let outcome = release.then(move |outcome| {
+            if !self.may_reclaim(&outcome) {
+                return Either::Left(ready(outcome));
+            }
+            // Boxed, because it is rare.
+            Either::Right(boxed(async move {
+                if self.was_only_lost_by_store(now).await {
+                    Outcome::Answered(Ownership::Held)
+                } else {
+                    outcome
+                }
+            }))
+        });
+        outcome.map(|outcome| {
+            let response = outcome.into_result(&self.key);
+            store.count_release(&self.key, &response);
+            response
+        })
     }
 
     /// Like [`release`](Self::release), but does not wait.

@@ -21,12 +21,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::state::{EntryState, HolderState, NextRenewal, Route, StateGuard};
+use super::state::{Check, EntryState, HolderState, NextRenewal, Route, StateGuard};
 use super::validity::Sent;
 use super::{Lease, QueueHead, RETRY_PAUSE, SIGNAL_LEAD};
+use crate::backend::kit::RecoveryPause;
 use crate::backend::{Ownership, Renew};
 use crate::engine::client::{InFlightCall, Outcome};
 use crate::engine::schedule::ScheduleSlot;
+use crate::policy::MIN_TTL;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::telemetry;
@@ -45,6 +47,14 @@ pub(super) struct RenewalPlan {
     pub(super) timeout: Duration,
     /// Whether the renewal must be sent alone, outside of any batch.
     pub(super) alone: bool,
+}
+
+/// What an automatic renewal asks of the store.
+enum Renewal {
+    /// The entry must last for this time.
+    Extend(Duration),
+    /// The entry must still exist, and keeps its expiry.
+    Check,
 }
 
 impl Lease {
@@ -88,10 +98,15 @@ impl Lease {
         gap: Duration,
     ) {
         let ttl = state.validity.ttl();
-        let age = state.validity.age(now);
+        let since_check = state.validity.confirmed().until(&now);
+        let age = state.validity.age(now).min(since_check);
         let (due, slack) = self.renewal_delay(ttl, MIN_PARTS, age);
         state.clear_renewal();
-        self.schedule_at(state, now, due.max(gap), slack);
+        let after = match state.check {
+            Check::Due => Duration::ZERO,
+            _ => due.max(gap),
+        };
+        self.schedule_at(state, now, after, slack);
     }
 
     /// Returns the time until the next renewal, and its slack: how much earlier the renewal may be
@@ -101,9 +116,9 @@ impl Lease {
     ///
     /// - `interval` is the renewal interval.
     /// - `jitter` is a random factor between `min_parts / PARTS` and 1.
-    /// - `age` is the time since the client sent the last request that set the entry's expiry.
+    /// - `age` is the time since the client sent the last request that set or checked the expiry.
     fn renewal_delay(&self, ttl: Duration, min_parts: u32, age: Duration) -> (Duration, Duration) {
-        let Some(interval) = self.options.renewal_interval(ttl.min(self.options.ttl())) else {
+        let Some(interval) = self.renewal_interval(ttl.min(self.options.ttl())) else {
             return (Duration::MAX, Duration::ZERO);
         };
         let parts = fastrand::u32(min_parts..=PARTS);
@@ -111,6 +126,23 @@ impl Lease {
         // Allow the renewal to be sent up to a sixteenth of the interval early. That is enough for
         // it to share a batch with the renewals of other leases.
         (due.saturating_sub(age), divide(interval, 16))
+    }
+
+    /// The time between two renewals of an entry that lasts `ttl`; `None` without renewal.
+    ///
+    /// A store that has lost the entry protects the lock for only one recovery pause. So a longer
+    /// ttl does not make the requests rarer. Those that the policy does not ask for are checks.
+    fn renewal_interval(&self, ttl: Duration) -> Option<Duration> {
+        let interval = self.options.renewal_interval(ttl)?;
+        let within_pause = self.options.renewal_interval(self.protection())?;
+        Some(interval.min(within_pause.max(divide(self.protection(), 3))))
+    }
+
+    /// How long the store protects a lost entry. A very short pause counts as a longer one, so that
+    /// it causes no flood of renewals.
+    fn protection(&self) -> Duration {
+        let pause = self.store().capabilities.recovery_pause;
+        pause.map_or(Duration::MAX, |pause| pause.max(RecoveryPause::REPORT_WAIT))
     }
 
     /// Sets the lease's timer to fire when the delay `after` has passed, or at the lease's deadline
@@ -170,7 +202,7 @@ impl Lease {
         } else if state.renewal == NextRenewal::Queued {
             // The previous renewal has not been sent yet, although a whole renewal interval has
             // passed. Do not queue a second renewal.
-        } else if self.may_renew(&state, now) {
+        } else if self.next_renewal(&state, now).is_some() {
             return Some(self.queue_renewal(&mut state, now));
         } else {
             state.clear_renewal();
@@ -198,14 +230,31 @@ impl Lease {
         self.options.renewal_timeout(ttl)
     }
 
-    /// Whether an automatic renewal is allowed and could extend the deadline. Renewals stop if the
+    /// The renewal to send `now`, or `None` if the lease needs none.
+    ///
+    /// An automatic renewal must be allowed, and able to extend the deadline. Those stop if the
     /// holder has reported no progress for too long, and resume when it next calls `checkpoint`.
-    fn may_renew(&self, state: &StateGuard<'_>, now: Moment) -> bool {
-        state.ended.is_none()
-            && state.holder != HolderState::Awaited
-            && self.options.renewal_interval(self.options.ttl()).is_some()
-            && !state.validity.is_capped()
-            && !state.is_stuck(&self.options, now)
+    /// Any other lease is renewed only for a [`Check`].
+    fn next_renewal(&self, state: &StateGuard<'_>, now: Moment) -> Option<Renewal> {
+        if state.ended.is_some() || state.holder == HolderState::Awaited {
+            return None;
+        }
+        let left = state.validity.entry_time_left(now);
+        let can_check = left >= MIN_TTL && self.store().capabilities.any_ttl;
+        let ttl = state.validity.ttl().min(self.options.ttl());
+        let is_automatic = !state.validity.is_capped() && !state.is_stuck(&self.options, now);
+        let interval = self.options.renewal_interval(ttl).filter(|_| is_automatic);
+        let Some((interval, until_next)) = interval.zip(self.renewal_interval(ttl)) else {
+            return (state.check != Check::NotNeeded && can_check).then_some(Renewal::Check);
+        };
+        // An earlier extension would delay the end of a lock that is left to expire.
+        if can_check && state.validity.age(now).saturating_add(until_next) < interval {
+            return Some(Renewal::Check);
+        }
+        // If the holder has extended the entry beyond the configured ttl, renew it for its
+        // remaining time instead. The lease computes the entry's expiry from the last confirmed
+        // renewal, so a shorter renewal would make it underestimate how long the entry lasts.
+        Some(Renewal::Extend(self.options.ttl().max(left)))
     }
 
     /// Marks a queued renewal as sent at the time `now`. Returns a value that tracks the request,
@@ -220,15 +269,15 @@ impl Lease {
         state.clear_renewal();
         self.check_deadline(&mut state, now);
         self.schedule_notice(&mut state);
-        if !self.may_renew(&state, now) {
-            return None;
-        }
+        let renewal = self.next_renewal(&state, now)?;
         state.is_updating = true;
-        // If the holder has extended the entry beyond the configured ttl, renew it for its
-        // remaining time instead. The lease computes the entry's expiry from the last confirmed
-        // renewal, so a shorter renewal would make it underestimate how long the entry lasts.
-        let ttl = self.options.ttl().max(state.validity.entry_time_left(now));
-        let sent = state.validity.sending(now, ttl, Renew::AtLeast);
+        if state.check == Check::Due {
+            state.check = Check::Begun;
+        }
+        let sent = match renewal {
+            Renewal::Extend(ttl) => state.validity.sending(now, ttl, Renew::AtLeast),
+            Renewal::Check => state.validity.checking(now),
+        };
         Some((sent, state.route, self.current_renewal_timeout(&state)))
     }
 
@@ -236,7 +285,8 @@ impl Lease {
     /// for example in a batch or alone. `now` need not be a fresh reading of the clock.
     ///
     /// Returns `true` if the renewal failed and took longer than the retry delay, so that the retry
-    /// is already due. The caller must then include this lease in its next backend call.
+    /// is already due, or if a [`Check`] is due. The caller must then include this lease in its
+    /// next backend call.
     pub(super) fn finish_renewal(
         self: &Arc<Self>,
         sent: Sent,
@@ -250,7 +300,12 @@ impl Lease {
         state.is_updating = false;
         state.route = route;
         state.clear_renewal();
+        if state.check == Check::Due && state.ended.is_none() {
+            state.renewal = NextRenewal::Queued;
+            return true;
+        }
         if matches!(outcome, Outcome::Answered(_)) {
+            state.check = Check::NotNeeded;
             // Usually the lease's timer is already set for the next renewal. But if the old
             // deadline was earlier than that renewal, the timer was set for the deadline instead,
             // and `is_exact` is true. In that case, schedule the next renewal now.
@@ -298,16 +353,19 @@ impl Lease {
     /// deadline.
     fn retry_pause(&self, state: &StateGuard<'_>, now: Moment) -> Duration {
         let ttl = self.options.ttl();
-        let interval = self.options.renewal_interval(ttl).unwrap_or(Duration::MAX);
+        let interval = self
+            .renewal_interval(ttl)
+            .unwrap_or_else(|| divide(self.protection(), 3));
         let remaining = state.remaining(&self.options, now);
         let pause = divide(remaining, 8).min(divide(interval, 4));
         pause.max(self.min_retry_pause(state))
     }
 
     /// The minimum delay before a failed renewal is retried. It is 1 % of the configured ttl, or of
-    /// the entry's current ttl if that is shorter, and at least 1 ms.
+    /// the entry's current ttl or the recovery pause if one is shorter, and at least 1 ms.
     fn min_retry_pause(&self, state: &StateGuard<'_>) -> Duration {
-        RETRY_PAUSE.max(divide(state.validity.ttl().min(self.options.ttl()), 100))
+        let ttl = state.validity.ttl().min(self.options.ttl());
+        RETRY_PAUSE.max(divide(ttl.min(self.protection()), 100))
     }
 
     fn schedule_retry(self: &Arc<Self>, state: &mut StateGuard<'_>, now: Moment, pause: Duration) {

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::join_all;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
@@ -53,6 +54,11 @@ impl Scheduled for Lease {
 
     fn runtime_may_end(self: &Arc<Self>) {
         self.end_linger();
+    }
+
+    fn check_now(self: &Arc<Self>) {
+        let call = self.store().call();
+        self.reschedule(&call, || self.request_check(&mut self.state()));
     }
 
     /// Renews the leases that are due. Renewals with the same timeout share a backend call. If the
@@ -193,24 +199,57 @@ impl Renewer {
         };
         let error = outcomes.iter().find_map(Outcome::error);
         self.store.losses.renewed(error);
-        let now = Moment::now();
+        let took = sent_at.elapsed();
         let may_switch = !via_application && threads::is_here();
-        let took = sent_at.until(&now);
-        for ((mut queued, sent), outcome) in self.in_flight.drain(..).zip(outcomes) {
-            if let Some((update, reply)) = queued.update.take().map(|boxed| *boxed) {
-                drop(reply.send(queued.lease.finish_update(&update, sent, outcome, now)));
-                continue;
-            }
-            let route = if may_switch && lacks_connection(&outcome, took, timeout) {
+        let route_after = |outcome: &Outcome<Ownership>| {
+            if may_switch && lacks_connection(outcome, took, timeout) {
                 Route::Application
             } else {
                 Route::Usual
-            };
-            if queued.lease.finish_renewal(sent, &outcome, route, now) {
-                self.queued.push(queued);
+            }
+        };
+        // A lease that reclaims its entry stays in flight, and does not delay the others.
+        let now = Moment::now();
+        let mut reclaims = Vec::new();
+        for ((queued, sent), outcome) in std::mem::take(&mut self.in_flight)
+            .into_iter()
+            .zip(outcomes)
+        {
+            if queued.lease.may_reclaim(&outcome) {
+                let lease = Arc::clone(&queued.lease);
+                reclaims.push(boxed(async move { lease.reclaim(outcome, false).await }));
+                self.in_flight.push((queued, sent));
+            } else {
+                self.finish(queued, sent, route_after(&outcome), outcome, now);
+            }
+        }
+        if !reclaims.is_empty() {
+            let outcomes = join_all(reclaims).await;
+            let now = Moment::now();
+            for ((queued, sent), outcome) in std::mem::take(&mut self.in_flight)
+                .into_iter()
+                .zip(outcomes)
+            {
+                self.finish(queued, sent, Route::Usual, outcome, now);
             }
         }
         self.store.losses.check();
+    }
+
+    /// Applies the outcome of one request, and queues it again if its retry is due.
+    fn finish(
+        &mut self,
+        mut queued: Queued,
+        sent: Sent,
+        route: Route,
+        outcome: Outcome<Ownership>,
+        now: Moment,
+    ) {
+        if let Some((update, reply)) = queued.update.take().map(|boxed| *boxed) {
+            drop(reply.send(queued.lease.finish_update(&update, sent, outcome, now)));
+        } else if queued.lease.finish_renewal(sent, &outcome, route, now) {
+            self.queued.push(queued);
+        }
     }
 
     /// Marks the requests of the next batch as sent at the time `now`, and drops those that are no

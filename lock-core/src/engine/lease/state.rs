@@ -33,6 +33,7 @@ pub(super) struct State {
     pub(super) transfer: Transfer,
     pub(super) holder: HolderState,
     pub(super) renewal: NextRenewal,
+    pub(super) check: Check,
     pub(super) route: Route,
     /// When the holder last reported progress, if it did.
     pub(super) last_progress: Option<Box<Moment>>,
@@ -83,6 +84,17 @@ pub(super) enum NextRenewal {
     Blocked,
     /// The renewal is due, and will be sent with the next batch of renewals.
     Queued,
+}
+
+/// Whether the lease must renew its entry immediately, even without automatic renewals: because the
+/// store may have lost the entry, or has restored it for only a short time.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Check {
+    NotNeeded,
+    /// A request that is in flight does not count, because the former server may respond to it.
+    Due,
+    /// The renewal is in flight, or has failed and is retried.
+    Begun,
 }
 
 /// How the next automatic renewal is sent. It is normally batched with the renewals of other locks.
@@ -238,6 +250,7 @@ impl State {
             entry: EntryState::Open,
             schedule_slot: None,
             renewal: NextRenewal::Scheduled,
+            check: Check::NotNeeded,
             route: Route::Usual,
             queue_generation: 0,
         }

@@ -13,8 +13,10 @@ use super::release::Successor;
 use super::state::{HolderState, StateGuard};
 use super::work_end::WorkEnd;
 use crate::backend::Ownership;
+use crate::engine::client::Outcome;
 use crate::engine::release::cleanup::UntilResponse;
 use crate::runtime::boxed::boxed;
+use crate::runtime::clock::Moment;
 use crate::runtime::timer;
 use crate::types::error::{LockError, LossReason};
 
@@ -82,7 +84,21 @@ impl Releasing {
 impl UntilResponse for Releasing {
     fn finish(self, found: Option<Ownership>) {
         self.known_loss.dismiss();
-        drop(self.lease.loss_at(self.work_end, found));
+        let loss = self.lease.loss_at(self.work_end, found);
+        let may_reclaim =
+            found.is_some_and(|found| self.lease.may_reclaim(&Outcome::Answered(found)));
+        if loss.0.is_some() && may_reclaim {
+            // A shutdown waits for the result, because the process may exit next.
+            let call = self.lease.store().owned_call();
+            let lease = Arc::clone(&self.lease);
+            self.lease.schedule.runtime().spawn(boxed(async move {
+                let _call = call;
+                let loss = loss;
+                if lease.was_only_lost_by_store(Moment::now()).await {
+                    loss.dismiss();
+                }
+            }));
+        }
     }
 }
 

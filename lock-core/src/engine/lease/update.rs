@@ -249,7 +249,10 @@ impl Lease {
         let budget = Budget::since(now, update.timeout.min(update.give_up.left(&now)));
         let mut request = self.request(&sent);
         request.is_final = update.is_final;
-        let outcome = self.store().renew_one(request, budget).await;
+        let mut outcome = self.store().renew_one(request, budget).await;
+        if self.may_reclaim(&outcome) {
+            outcome = boxed(self.reclaim(outcome, update.is_final)).await;
+        }
         self.finish_update(update, sent, outcome, Moment::now())
     }
 

@@ -62,6 +62,9 @@ pub(crate) trait Scheduled: Send + Sync + Sized + 'static {
     /// Tells this lease that the application's runtime may be shutting down. A released lease then
     /// stops keeping its entry for a later hand-off. See [`Schedule::watch_runtime_end`].
     fn runtime_may_end(self: &Arc<Self>);
+
+    /// Makes this lease ask the store immediately whether it still has its entry.
+    fn check_now(self: &Arc<Self>);
 }
 
 /// A timer queue: the items of one runtime, ordered by due time. One task handles the items when
@@ -251,6 +254,10 @@ impl<T: Scheduled> Schedule<T> {
 
     fn entries(&self) -> MutexGuard<'_, Entries<T>> {
         lock(&self.entries)
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.entries().items.is_empty()
     }
 
     /// Returns all items in the timer queue. This excludes items that the timer task has removed

@@ -87,8 +87,9 @@ pub enum BackendErrorCause {
     /// can also be missed in these rare cases:
     ///
     /// - The marker is lost, and no holder reports its locks within 2 s. With redis-rs, a holder
-    ///   over RESP2 may report only at its next renewal. Each prefix has a marker of its own, so a
-    ///   holder that uses thousands of prefixes may report too late as well.
+    ///   over RESP2 may report only at its next renewal.
+    /// - Two processes use different prefixes for the same key, and the holder does not reclaim its
+    ///   lock within 2 s. Each prefix has a marker of its own.
     /// - In a cluster, a migration of slots has left a primary without a marker, which lasts about
     ///   a minute.
     ///

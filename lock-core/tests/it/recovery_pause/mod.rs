@@ -11,6 +11,7 @@ use crate::common::*;
 use store::Pausing;
 
 mod quorum;
+mod reclaim;
 mod store;
 
 /// How long a new server waits for the reports of holders.

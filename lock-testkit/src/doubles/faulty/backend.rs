@@ -6,6 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use lock_core::backend::Role;
 use lock_core::backend::force::LockDetails;
+use lock_core::backend::{Holders, ReclaimRequest};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, Holder, LockBackend,
     LockKey, Owner, Ownership, RenewRequest, Wakeups,
@@ -238,5 +239,13 @@ impl<B: LockBackend> LockBackend for Faulty<B> {
 
     async fn idle(&self) {
         self.inner.idle().await;
+    }
+
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        self.inner.reclaim(request).await
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.inner.add_holders(holders);
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use async_trait::async_trait;
 use lock_core::backend::Role;
 use lock_core::backend::force::{ForceCondition, ForceOutcome, LockDetails};
+use lock_core::backend::{Holders, ReclaimRequest};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, ForceRelease, Forced,
     Holder, LockBackend, LockKey, Owner, Ownership, Place, RenewRequest, Wakeup, Wakeups,
@@ -139,6 +140,12 @@ impl LockBackend for HonestStore {
     }
 
     async fn idle(&self) {}
+
+    async fn reclaim<'a>(&self, _: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Absent)
+    }
+
+    fn add_holders(&self, _: Holders) {}
 }
 
 #[async_trait]

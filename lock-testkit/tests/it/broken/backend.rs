@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use lock_core::backend::ReclaimRequest;
 use lock_core::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Capabilities, Holder,
     LockBackend, LockKey, MAX_TTL, Owner, Ownership, Renew, RenewRequest, Wakeups,
@@ -241,6 +242,13 @@ impl LockBackend for Broken {
             _ => {}
         }
         Ok(found)
+    }
+
+    async fn reclaim<'a>(&self, _: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        Ok(match self.flaw {
+            Flaw::ReclaimsEverything => Ownership::Held,
+            _ => Ownership::Absent,
+        })
     }
 
     fn capabilities(&self) -> Capabilities {

@@ -42,6 +42,7 @@ pub(crate) enum Flaw {
     RenewsInTwoSteps,
     RenewsForStrangers,
     RecreatesOnRenewal,
+    ReclaimsEverything,
     AtLeastShortens,
     ExactlyIsAtLeast,
     RenewsForNoMoreThanThirtySeconds,

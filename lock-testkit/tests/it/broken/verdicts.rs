@@ -203,6 +203,7 @@ renewal::a_renewal_with_exactly_can_shorten_an_entry | ExactlyIsAtLeast | was re
 renewal::extending_beside_renewals_keeps_the_longer_time | ReadsThenRenews | but its guard lasts
 renewal::extending_a_lost_lock_reports_the_loss | RenewsForStrangers | a lost lock was extended: ()
 renewal::one_key_that_fails_does_not_keep_the_others_from_being_renewed | OneErrorFailsAll | [Err(a list (Conflict))
+renewal::reclaiming_without_a_recovery_does_not_resurrect | ReclaimsEverything | without a recovery
 renewal::renewing_after_a_release_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_a_takeover_leaves_the_new_holder_alone | RenewsForStrangers | left: Held & right: Taken
 renewal::renewing_after_an_eviction_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent

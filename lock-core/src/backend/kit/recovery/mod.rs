@@ -14,26 +14,39 @@
 //! |---|---|---|
 //! | recently | yes | until one pause after that event |
 //! | long ago | yes | for reports: 2 s from the first sight |
-//! | never | it was restarted | for reports: 2 s from the start |
+//! | never | it was restarted | the same, because a readiness probe can delay the holders |
 //! | | otherwise | not at all |
 //!
 //! The result depends only on facts that all clients share, so they agree on the end of a pause.
+//!
+//! During the pause, holders *reclaim* the entries that the server has lost. That has an invariant
+//! of its own: **a holder gets its entry back only if this server shows no later grant.** The
+//! contract of [`LockBackend::reclaim`](crate::LockBackend::reclaim) has the rules, and
+//! `reclaim_simulation.rs` shows that each of them is needed.
 
 use std::fmt::Display;
 use std::str::FromStr;
 use std::time::Duration;
 
 pub use self::timer::InspectionTimer;
+pub use self::watcher::{MarkerActivity, Sighting, WatchedServer, Watcher};
 use super::{invalid_url, parse_duration};
 use crate::policy::DEFAULT_TTL;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::types::error::BackendError;
 
 #[cfg(test)]
+#[allow(
+    clippy::arithmetic_side_effects,
+    reason = "the numbers of the model are small"
+)]
+mod reclaim_simulation;
+#[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
 mod timer;
+mod watcher;
 
 /// The setting of the recovery pause. The default is 30 s, the default ttl. Zero turns it off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +110,12 @@ impl RecoveryPause {
         self.0.is_zero()
     }
 
+    /// The value for [`Capabilities::recovery_pause`](crate::Capabilities::recovery_pause).
+    #[must_use]
+    pub const fn capability(self) -> Option<Duration> {
+        if self.is_off() { None } else { Some(self.0) }
+    }
+
     /// How long before the first sight of a server the use of another one counts as recent. A
     /// marker lags by one refresh interval, and the rest allows for a replica that lags too.
     #[must_use]
@@ -117,14 +136,24 @@ impl RecoveryPause {
         let gap = |previous: Duration| previous.saturating_sub(history.first_seen);
         let (wait, is_recovery) = match history.previous_use.map(gap) {
             Some(gap) if gap < self.recent_use() => (recovery, true),
-            Some(_) => (Self::REPORT_WAIT.saturating_sub(history.first_seen), false),
-            None => (Self::REPORT_WAIT.saturating_sub(age), false),
+            _ => (Self::REPORT_WAIT.saturating_sub(history.first_seen), false),
         };
         let wait = wait.min(recovery);
         (!wait.is_zero()).then(|| Pause {
             end: now.after(wait),
             is_recovery,
         })
+    }
+
+    /// Whether `history` shows a recovery that explains the loss of an entry. `since_confirmation`
+    /// is the time from the entry's last confirmation to the request for `history`.
+    ///
+    /// If the server was seen before that confirmation, it has had the entry itself. Somebody has
+    /// deleted the entry then, and a reclaim must not undo that.
+    #[must_use]
+    pub fn explains_loss(self, history: &ServerHistory, since_confirmation: Duration) -> bool {
+        let pause = self.decide(history, &Moment::now());
+        pause.is_some_and(|pause| pause.is_recovery) && history.first_seen < since_confirmation
     }
 }
 
@@ -163,8 +192,8 @@ impl Pause {
         };
         let text = format!("{server} {cause}: its recovery pause ends in {seconds} s");
         BackendError::paused(text, self.end).with_advice(
-            "new locks wait until then. `recovery_pause` in the URL or `with_recovery_pause` sets \
-             the length",
+            "new locks wait until then. `with_recovery_pause` on the backend, or `recovery_pause` \
+             in a URL that fencelock connects to, sets the length, and 0 turns the pause off",
         )
     }
 }

@@ -174,7 +174,7 @@ fn run(seed: u64, setting: RecoveryPause) -> Outcome {
     outcome
 }
 
-fn seeds() -> impl Iterator<Item = u64> {
+pub(super) fn seeds() -> impl Iterator<Item = u64> {
     let is_long = std::env::var_os("FENCELOCK_LONG").is_some();
     let count = if is_long { 5000 } else { 100 };
     let first = lock_testkit::seed().wrapping_mul(count);

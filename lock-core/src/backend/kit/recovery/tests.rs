@@ -44,7 +44,9 @@ fn a_server_without_a_recent_predecessor_waits_only_for_reports() {
         (2, [Some(3600), Some(10), None], None),
         (0, [Some(3600), Some(900), None], None),
         (0, [None, Some(0), None], Some((2, false))),
-        (0, [None, Some(2), None], None),
+        // A readiness probe has kept all clients away.
+        (0, [None, Some(4), None], Some((2, false))),
+        (0, [None, Some(30), None], None),
         // The uptime stands still.
         (2, [None, Some(0), None], None),
         (0, [None, Some(900), Some(0)], None),

@@ -27,6 +27,10 @@
 //! Only a request that shortens the entry is dangerous as a late copy. A late renewal with
 //! [`Renew::AtLeast`] can only extend the entry, and the store ignores requests from an owner that
 //! no longer has the entry.
+//!
+//! A store that loses its data breaks the invariant, and its recovery pause stands in for the lost
+//! entry. A reclaim restores the invariant: it follows rule 2, because the restored entry can be
+//! shorter than the lost one.
 
 use std::time::Duration;
 
@@ -46,6 +50,11 @@ pub(super) struct Validity {
     ttl: u64,
     deadline: Deadline,
     latest_expiry: Deadline,
+    /// When the last request that the store has confirmed was sent. Unlike `since`, it never moves
+    /// without a response.
+    confirmed: Moment,
+    /// Whether a reclaim was sent since that confirmation.
+    has_reclaimed: bool,
     /// The sequence number of the latest request.
     requests: u32,
     uncertainty: Uncertainty,
@@ -68,6 +77,8 @@ struct Uncertainty {
 #[derive(Debug)]
 pub(super) struct Sent {
     at: Moment,
+    /// When the entry's ttl begins. That is `at`, unless the request only checks the entry.
+    since: Moment,
     ttl: Duration,
     how: Renew,
     number: u32,
@@ -99,6 +110,8 @@ impl Validity {
             ttl: nanos(ttl),
             deadline: sent.after(validity(ttl)),
             latest_expiry: sent.after(ttl),
+            confirmed: sent,
+            has_reclaimed: false,
             requests: 0,
             uncertainty: Uncertainty::default(),
             has_ended: false,
@@ -119,10 +132,20 @@ impl Validity {
         }
         Sent {
             at: now,
+            since: now,
             ttl,
             how,
             number: self.requests,
             uncertainty_before,
+        }
+    }
+
+    /// Like [`sending`](Self::sending), for a renewal that only asks for the time that the entry
+    /// has left. Its confirmation restores the deadline after a reclaim, and never passes it.
+    pub(super) fn checking(&mut self, now: Moment) -> Sent {
+        Sent {
+            since: self.since,
+            ..self.sending(now, self.entry_time_left(now), Renew::AtLeast)
         }
     }
 
@@ -160,6 +183,8 @@ impl Validity {
 
     fn confirm(&mut self, sent: &Sent, now: Moment, resends: bool) {
         self.uncertainty.is_unknown = false;
+        self.confirmed = sent.at;
+        self.has_reclaimed = false;
         if sent.how == Renew::Exactly && !resends {
             // The store has applied this request to shorten the entry. The request was sent only
             // once, so no late copy can shorten the entry again. Renewals may therefore extend the
@@ -168,10 +193,37 @@ impl Validity {
             self.latest_expiry = now.after(sent.ttl);
         }
         if !self.uncertainty.is_capped && !self.has_ended && !self.remaining(now).is_zero() {
-            self.since = sent.at;
-            self.ttl = nanos(sent.ttl);
-            self.deadline = self.deadline.later(sent.at.after(validity(sent.ttl)));
+            let ttl = sent.since.until(&sent.at).saturating_add(sent.ttl);
+            self.since = sent.since;
+            self.ttl = nanos(ttl);
+            self.deadline = self.deadline.later(sent.since.after(validity(ttl)));
         }
+    }
+
+    /// How long a reclaim that is sent `now` is valid: until one `pause` after the last
+    /// confirmation, because no other client that observes the pause gets the lock before then. It
+    /// never ends later than the lost entry would have.
+    pub(super) fn reclaim_time(&self, pause: Duration, now: Moment) -> Option<Duration> {
+        let protected = pause.saturating_sub(self.confirmed.until(&now));
+        let time = protected.min(self.entry_time_left(now));
+        (!validity(time).is_zero()).then_some(time)
+    }
+
+    /// Records that a reclaim is about to be sent, and lowers the deadline to the end of the entry
+    /// that it restores. Returns the [`reclaim_time`](Self::reclaim_time), or `None` if no reclaim
+    /// may be sent. Each confirmation allows one.
+    pub(super) fn reclaiming(&mut self, pause: Duration, now: Moment) -> Option<Duration> {
+        let time = self
+            .reclaim_time(pause, now)
+            .filter(|_| !self.has_reclaimed)?;
+        self.has_reclaimed = true;
+        self.lower_deadline(now.after(validity(time)));
+        Some(time)
+    }
+
+    /// When the last request that the store has confirmed was sent.
+    pub(super) const fn confirmed(&self) -> Moment {
+        self.confirmed
     }
 
     /// Records that the lease has ended for its holder. The deadline is never extended again.

@@ -52,11 +52,16 @@ impl World {
             .rng
             .choice([Renew::AtLeast, Renew::AtLeast, Renew::Exactly])
             .unwrap();
+        let sent = if self.rng.u8(..4) == 0 {
+            self.validity.checking(now)
+        } else {
+            self.validity.sending(now, ttl, how)
+        };
         self.requests.push(Request {
             at: now,
-            ttl,
-            how,
-            sent: Some(self.validity.sending(now, ttl, how)),
+            ttl: sent.ttl,
+            how: sent.how,
+            sent: Some(sent),
             response: None,
             may_arrive: true,
         });
@@ -109,7 +114,7 @@ impl World {
         match self.mistake {
             Some(Mistake::OldAnswerCounts) => sent.number = self.validity.requests,
             Some(Mistake::EndIsForgotten) => self.validity.has_ended = false,
-            Some(Mistake::SentIsTakenLate) => sent.at = now,
+            Some(Mistake::SentIsTakenLate) => (sent.at, sent.since) = (now, now),
             None => {}
         }
         self.validity.answered(sent, &outcome, now, self.resends);

@@ -246,6 +246,10 @@ pub(super) const ENTRIES: &[Row] = &[
         ],
     ),
     (
+        ReclaimsEverything,
+        &["renewal::reclaiming_without_a_recovery_does_not_resurrect"],
+    ),
+    (
         AtLeastShortens,
         &[
             "renewal::a_renewal_with_at_least_never_shortens_an_entry",
