@@ -300,7 +300,8 @@ impl PostgresBackend {
     /// the old primary. The default is 30 s, and zero turns the pause off. `?recovery_pause=` in a
     /// URL does the same, unless sqlx or your own code parses that URL.
     ///
-    /// Choose at least your longest ttl, and the same length in all processes.
+    /// Use the same length in all processes. If it is at least your longest ttl, it also covers a
+    /// holder that is cut off from the server. Any other holder learns of its loss in time.
     ///
     /// Clients record their use of a server in a *marker*, a row of the lock table. That costs one
     /// request for each new connection, and one a minute while a process attempts or holds locks.

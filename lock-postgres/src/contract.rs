@@ -9,8 +9,9 @@ use lock_core::backend::force::{
 };
 use lock_core::backend::kit::{OPERATOR_TIMEOUT, boxed, within};
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, LockBackend, LockKey,
-    Owner, Ownership, Place, RenewRequest, Role, WaitKind, Wakeup, Wakeups,
+    AcquireRequest, Attempt, BackendError, BackendErrorKind, Capabilities, Holders, LockBackend,
+    LockKey, Owner, Ownership, Place, ReclaimRequest, RenewRequest, Role, WaitKind, Wakeup,
+    Wakeups,
 };
 
 use crate::backend::PostgresBackend;
@@ -30,7 +31,11 @@ impl LockBackend for PostgresBackend {
                 Some(true) => Queueing::Uses(listener.channel(), listener.presence()),
             },
         };
-        self.store.attempt(&request, queueing).await
+        let attempt = self.store.attempt(&request, queueing).await?;
+        if matches!(attempt, Attempt::Granted(_)) {
+            self.store.database.note_use(request.key, request.ttl);
+        }
+        Ok(attempt)
     }
 
     async fn renew<'a>(
@@ -68,6 +73,7 @@ impl LockBackend for PostgresBackend {
     fn capabilities(&self) -> Capabilities {
         Capabilities::new()
             .with_fencing(true)
+            .with_recovery_pause(self.store.database.recovery.setting.capability())
             .with_merged_renewals(true)
             .with_batched_reads(true)
             .with_wakeups(self.listener.is_some())
@@ -98,6 +104,14 @@ impl LockBackend for PostgresBackend {
     }
 
     async fn idle(&self) {}
+
+    async fn reclaim<'a>(&self, _: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        Ok(Ownership::Absent)
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.store.database.recovery.watcher.add_holders(holders);
+    }
 }
 
 struct Waiters {

@@ -19,10 +19,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lock_core::backend::kit::{
-    InspectionTimer, Pause, RecoveryPause, ServerHistory, boxed, lock, warn,
+    InspectionTimer, Pause, RecoveryPause, ServerHistory, Watcher, boxed, lock, warn,
 };
 use lock_core::backend::{BackendError, BackendErrorKind, Moment};
-use tokio::sync::Notify;
 
 use crate::connections::{Server, Session};
 use crate::database::WAITS;
@@ -48,9 +47,9 @@ pub(crate) struct Recovery {
     server: Server,
     texts: Arc<Texts>,
     last_inspection: Mutex<Option<Inspection>>,
-    /// The time of the last grant or renewal.
-    last_use: Mutex<Option<Moment>>,
-    used: Notify,
+    pub(crate) watcher: Watcher,
+    /// Whether an inspection has found another timeline, and the watcher does not know that yet.
+    has_new_timeline: AtomicBool,
     has_warned: AtomicBool,
 }
 
@@ -91,8 +90,8 @@ impl Recovery {
             server,
             texts,
             last_inspection: Mutex::default(),
-            last_use: Mutex::default(),
-            used: Notify::new(),
+            watcher: Watcher::default(),
+            has_new_timeline: AtomicBool::new(false),
             has_warned: AtomicBool::new(false),
         }
     }
@@ -175,6 +174,12 @@ impl Recovery {
         let status = inspection.status.clone();
         let mut last = lock(&self.last_inspection);
         *lock(&session.marker) = Some(inspection.marker.clone());
+        if last
+            .as_ref()
+            .is_some_and(|last| last.marker != inspection.marker)
+        {
+            self.has_new_timeline.store(true, Ordering::Relaxed);
+        }
         *last = Some(inspection);
         Ok(status)
     }

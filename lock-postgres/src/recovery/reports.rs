@@ -3,11 +3,13 @@
 //! A holder keeps the marker recent. If its connection closes, it reconnects and reports to the new
 //! server, before that server stops waiting for reports. Renewals never wait for any of this.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
-use lock_core::backend::Moment;
-use lock_core::backend::kit::{AbortOnDrop, RecoveryPause, boxed, lock};
-use tokio::time::{sleep, timeout};
+use async_trait::async_trait;
+use lock_core::backend::kit::{MarkerActivity, RecoveryPause, Sighting, WatchedServer, lock};
+use lock_core::backend::{LockKey, Moment};
 
 use super::Recovery;
 use crate::connections::Connections;
@@ -15,19 +17,6 @@ use crate::database::Database;
 use crate::driver::LOGIN_TIMEOUT;
 
 impl Recovery {
-    /// Records a grant or a renewal. The backend reports for one pause after it, even if it finds
-    /// the lock lost, because the holder may still be working.
-    pub(crate) fn note_use(&self) {
-        if !self.setting.is_off() {
-            *lock(&self.last_use) = Some(Moment::now());
-            self.used.notify_one();
-        }
-    }
-
-    fn recent_use(&self) -> Option<Moment> {
-        lock(&self.last_use).filter(|used| used.elapsed() < self.setting.length())
-    }
-
     /// Whether a holder must inspect the server. This does no I/O. Only a use makes a refresh due,
     /// so an idle backend sends nothing while its connection is open.
     fn is_report_due(&self, connections: &Connections, used: &Moment) -> bool {
@@ -40,22 +29,34 @@ impl Recovery {
 }
 
 impl Database {
-    /// Starts the task that inspects the server for the holders of this backend.
-    pub(crate) fn start_reporting(self: &Arc<Self>) -> AbortOnDrop {
-        self.connections.spawn(boxed(report(Arc::clone(self))))
+    /// Records a grant or a renewal of `key` for `ttl`.
+    pub(crate) fn note_use(self: &Arc<Self>, key: &LockKey, ttl: Duration) {
+        let pause = self.recovery.setting;
+        if !pause.is_off() {
+            let watch = || (Box::new(Reporter(Arc::downgrade(self))) as _, pause);
+            // There is one server, with one marker for all keys.
+            self.recovery.watcher.note_use((0, 0), key, ttl, &watch);
+        }
     }
 }
 
-async fn report(database: Arc<Database>) {
-    let recovery = &database.recovery;
-    loop {
-        recovery.used.notified().await;
-        while let Some(used) = recovery.recent_use() {
-            if recovery.is_report_due(&database.connections, &used) {
-                // The next round retries after a failure.
-                let _ = timeout(LOGIN_TIMEOUT, boxed(database.inspect_server())).await;
-            }
-            sleep(RecoveryPause::REPORT_INTERVAL).await;
+struct Reporter(Weak<Database>);
+
+#[async_trait]
+impl WatchedServer for Reporter {
+    /// The application cannot block any connection, because all are on the library's thread.
+    async fn report(&self, markers: &[MarkerActivity], _is_held: bool) -> Sighting {
+        let (Some(database), [marker]) = (self.0.upgrade(), markers) else {
+            return Sighting::SameServer;
+        };
+        let recovery = &database.recovery;
+        if recovery.is_report_due(&database.connections, &marker.last_use) {
+            let _ = tokio::time::timeout(LOGIN_TIMEOUT, database.inspect_server()).await;
+        }
+        if recovery.has_new_timeline.swap(false, Ordering::Relaxed) {
+            Sighting::OtherServer
+        } else {
+            Sighting::SameServer
         }
     }
 }
@@ -63,8 +64,6 @@ async fn report(database: Arc<Database>) {
 #[cfg(test)]
 #[cfg(unix)]
 mod tests {
-    use std::time::Duration;
-
     use lock_testkit::server::PostgresServer;
 
     use super::*;

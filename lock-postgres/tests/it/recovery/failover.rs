@@ -128,9 +128,9 @@ async fn no_kind_of_client_gets_a_lock_that_the_standby_lacks() {
     assert_eq!(paused.verdict, Verdict::Warning);
     assert_says(&paused.text, "recovery pause ends in");
 
-    // Without the pause, the lock has two holders.
+    // The new primary lacks the lock, and its holder learns that long before its next renewal.
     assert_eq!(pause_of(&client(&url, Duration::ZERO)).await, None);
-    assert!(guard.is_held());
+    eventually("the loss", async || !guard.is_held()).await;
 }
 
 #[tokio::test]
@@ -196,7 +196,7 @@ async fn only_attempts_for_new_holders_pause() {
     );
 }
 
-/// A nightly job has begun just before the failover. It neither attempts nor renews afterwards.
+/// A nightly job has begun just before the failover. It does not renew before it reports.
 #[tokio::test]
 async fn a_holder_reports_the_use_that_the_standby_has_missed() {
     let (primary, _) = server_and_client().await;
@@ -211,7 +211,7 @@ async fn a_holder_reports_the_use_that_the_standby_has_missed() {
     assert!(has_full_pause(&client(&pair.url(), TTL)).await);
 
     assert_eq!(pause_of(&client(&pair.url(), Duration::ZERO)).await, None);
-    assert!(guard.is_held());
+    eventually("the loss", async || !guard.is_held()).await;
 }
 
 /// The last checkpoint is recent, as it is at any time on a busy server.
