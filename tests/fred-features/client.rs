@@ -85,14 +85,7 @@ async fn the_certificates_of_a_cluster_are_verified_for_its_host_names() {
 #[tokio::test]
 async fn separate_credentials_for_sentinels_need_our_feature() {
     let secret = || Some("the-secret".to_owned());
-    for (sentinel, for_sentinels, for_primary) in [
-        (
-            RedisSentinel::start_with_password("the-secret"),
-            secret(),
-            None,
-        ),
-        (RedisSentinel::start(), None, secret()),
-    ] {
+    let acquire = async |sentinel: RedisSentinel, for_sentinels, for_primary| {
         let server = ServerConfig::Sentinel {
             hosts: vec![Server::new("127.0.0.1", sentinel.sentinels[0].port())],
             service_name: RedisSentinel::NAME.to_owned(),
@@ -102,10 +95,16 @@ async fn separate_credentials_for_sentinels_need_our_feature() {
         let mut config = with_tls(server, None);
         config.password = for_primary;
         let locks = Locks::new(FredBackend::from_config(config));
-        let error = locks.lock("k").acquire().await.unwrap_err().to_string();
-        assert!(error.contains("`fred-sentinel-auth`"), "{error}");
-        assert!(!error.contains("the-secret"), "{error}");
-    }
+        locks.lock("k").acquire().await?.release().await
+    };
+    let protected = RedisSentinel::start_with_password("the-secret");
+    let error = acquire(protected, secret(), None).await.unwrap_err();
+    let error = error.to_string();
+    assert!(error.contains("`fred-sentinel-auth`"), "{error}");
+    assert!(!error.contains("the-secret"), "{error}");
+    // Sentinels without a password accept that of the primary.
+    let open = RedisSentinel::start();
+    acquire(open, None, secret()).await.unwrap();
 }
 
 #[derive(Debug)]

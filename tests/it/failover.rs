@@ -1,6 +1,6 @@
-//! A failover to a replica while 200 locks are held and waited for: every task ends, no lock that
-//! the replica had is lost, each loss is signalled in time, and no lock has two holders. Prints the
-//! measured times. They are listed in `docs/benchmarks.md`.
+//! A failover to a replica while 200 locks are held and waited for: every task ends, no lock is
+//! lost, and no lock has two holders. Prints the measured times. They are listed in
+//! `docs/benchmarks.md`.
 #![allow(clippy::disallowed_methods, reason = "times are measured here")]
 
 use std::io::Write as _;
@@ -8,7 +8,6 @@ use std::time::Instant;
 
 use fencelock::{FredBackend, FredBackendBuilder};
 use futures_util::future::join_all;
-use lock_testkit::stall;
 use tokio::task::{JoinHandle, block_in_place};
 
 use crate::ALONE;
@@ -26,24 +25,6 @@ const KEPT: Duration = Duration::from_secs(10);
 /// Half of them are replicated, the other half is not.
 const HELD: usize = 200;
 
-/// How long after the deadline a loss may be signalled, apart from a measured stall.
-const SLACK: Duration = Duration::from_millis(500);
-
-/// A lock that is held when the primary is lost.
-struct Hold {
-    guard: LockGuard,
-    replicated: bool,
-}
-
-/// The outcome of a lock.
-struct Outcome {
-    replicated: bool,
-    /// When the guard was lost, and by how much after its deadline; `None` if it was not.
-    lost: Option<(Instant, Duration)>,
-    /// When the waiter got the lock.
-    granted: Instant,
-}
-
 /// Acquires the first half of `names`, waits until the replica has them, cuts it off, and acquires
 /// the second half.
 async fn hold(
@@ -51,15 +32,14 @@ async fn hold(
     names: &[String],
     replica: &RedisServer,
     cut_off: impl FnOnce(),
-) -> Vec<Hold> {
-    let take = async |name: &String, replicated| {
+) -> Vec<LockGuard> {
+    let take = async |name: &String| {
         let lock = locks.lock(name).with_ttl(LONG).with_renewal(RENEWAL);
-        let guard = lock.acquire().await.unwrap();
-        Hold { guard, replicated }
+        lock.acquire().await.unwrap()
     };
     let mut holds = Vec::new();
     for name in &names[..HELD / 2] {
-        holds.push(take(name, true).await);
+        holds.push(take(name).await);
     }
     // Each with its counter, and the marker of the recovery pause.
     eventually("the replica has them", async || {
@@ -68,7 +48,7 @@ async fn hold(
     .await;
     cut_off();
     for name in &names[HELD / 2..] {
-        holds.push(take(name, false).await);
+        holds.push(take(name).await);
     }
     holds
 }
@@ -96,111 +76,54 @@ fn wait(locks: &Locks, names: &[String]) -> Vec<JoinHandle<(Instant, u64)>> {
     names.iter().map(wait).collect()
 }
 
-/// Waits for the outcome of each lock. The locks that are not lost are released after the failover.
-async fn outcomes(
-    holds: Vec<Hold>,
-    waits: Vec<JoinHandle<(Instant, u64)>>,
-    over: Instant,
-) -> Vec<Outcome> {
-    let watch = |(hold, wait): (Hold, JoinHandle<(Instant, u64)>)| {
-        Handle::current().spawn(async move {
-            let Hold { guard, replicated } = hold;
-            let earlier = token(&guard);
-            // The others are lost, sooner or later.
-            let kept = if replicated { over } else { over + LONG };
-            // The test cannot see a loss while it waits for the failover.
-            let watched = Instant::now();
-            let lost = tokio::select! {
-                _ = guard.lost() => {
-                    let now = Instant::now();
-                    assert!(!guard.is_held());
-                    Some((now, now.saturating_duration_since(guard.deadline().max(watched))))
-                }
-                () = tokio::time::sleep_until(kept.into()) => None,
-            };
-            let asked = Instant::now();
-            let released = guard.release().await;
-            let took = asked.elapsed();
-            let (granted, later) = wait.await.unwrap();
-            assert!(later > earlier, "tokens: {earlier}, then {later}");
-            if lost.is_none() {
-                // No other client had it until the release.
-                assert_released(released, took);
-                assert!(granted >= asked, "granted before it was released");
-            }
-            Outcome {
-                replicated,
-                lost,
-                granted,
-            }
-        })
-    };
-    let watches = holds.into_iter().zip(waits).map(watch);
-    let outcomes = timeout(90 * SECOND, join_all(watches)).await;
-    let Ok(outcomes) = outcomes else {
-        panic!("a waiter is not served")
-    };
-    outcomes.into_iter().map(Result::unwrap).collect()
-}
-
-fn report(what: &str, killed: Instant, failover: Duration, stall: Duration, outcomes: &[Outcome]) {
-    say(format_args!(
-        "{what}: the next primary serves {failover:.1?} after the old one was killed"
-    ));
-    for (replicated, which) in [(true, "that the replica had"), (false, "that it had not")] {
-        let half = outcomes.iter();
-        let half: Vec<_> = half.filter(|one| one.replicated == replicated).collect();
-        assert_eq!(half.len(), HELD / 2);
-        let losses = half.iter().filter_map(|outcome| outcome.lost.as_ref());
-        let latest = losses.clone().map(|(at, _)| at.duration_since(killed));
-        let latest = latest.max().unwrap_or_default();
-        let late = losses.clone().map(|(_, late)| *late).max();
-        let late = late.unwrap_or_default();
-        assert!(
-            late <= SLACK + stall,
-            "reported {late:?} after the deadline"
-        );
-        // Two clients hold it from the new grant until the old holder notices the loss.
-        let overlaps = half.iter().filter_map(|outcome| {
-            let (told, _) = outcome.lost.as_ref()?;
-            Some(told.saturating_duration_since(outcome.granted))
-        });
-        let overlaps = overlaps.filter(|overlap| !overlap.is_zero()).count();
-        say(format_args!(
-            "  {} {which}: {} lost; reported at most {latest:.1?} after the kill and {late:.0?} after the deadline",
-            half.len(),
-            losses.clone().count(),
-        ));
-        say(format_args!("    with two holders: {overlaps}"));
-        // Without any loss, this would show nothing.
-        assert_eq!(losses.count() == 0, replicated, "{what}: locks {which}");
-        assert_eq!(overlaps, 0, "{what}: locks {which}");
-    }
+/// Releases a lock that must still be held, and checks that its waiter gets it only afterwards.
+async fn hand_over(guard: LockGuard, wait: JoinHandle<(Instant, u64)>) {
+    assert!(guard.is_held(), "{} is lost", guard.key());
+    let earlier = token(&guard);
+    let asked = Instant::now();
+    assert_released(guard.release().await, asked.elapsed());
+    let (granted, later) = wait.await.unwrap();
+    assert!(later > earlier, "tokens: {earlier}, then {later}");
+    assert!(granted >= asked, "granted before it was released");
 }
 
 /// Kills a server with `fail_over`, which returns when another one has taken over. `unused` is a
 /// lock on that server that nobody has held.
 async fn measure(
     what: &str,
-    holds: Vec<Hold>,
-    waits: Vec<JoinHandle<(Instant, u64)>>,
-    unused: DistributedLock,
+    holds: Vec<LockGuard>,
+    rivals: &Locks,
+    unused: &str,
     fail_over: impl FnOnce(),
 ) {
+    let names = Vec::from_iter(holds.iter().map(|guard| guard.key().as_str().to_owned()));
+    let waits = wait(rivals, &names);
     sleep(500 * MS).await;
     let killed = Instant::now();
     block_in_place(fail_over);
-    let failover = killed.elapsed();
-    let outcomes = outcomes(holds, waits, Instant::now() + KEPT);
-    let new_lock = async {
-        let asked = Instant::now();
-        let _guard = unused.acquire().await.unwrap();
-        asked.elapsed()
+    let served = Instant::now();
+    let holders = async {
+        for name in &names {
+            let is_back = async || matches!(rivals.lock(name).status().await, Ok(Some(_)));
+            eventually("the new primary has the lock", is_back).await;
+        }
+        let reclaimed = killed.elapsed();
+        sleep(KEPT).await;
+        let hand_overs = holds.into_iter().zip(waits);
+        let hand_overs = join_all(hand_overs.map(|(guard, wait)| hand_over(guard, wait)));
+        let served = timeout(90 * SECOND, hand_overs).await;
+        assert!(served.is_ok(), "a waiter is not served");
+        reclaimed
     };
-    let ((outcomes, stall), waited) = tokio::join!(stall::measure(outcomes), new_lock);
-    report(what, killed, failover, stall, &outcomes);
+    let new_lock = async {
+        let _guard = rivals.lock(unused).acquire().await.unwrap();
+        served.elapsed()
+    };
+    let (reclaimed, waited) = tokio::join!(holders, new_lock);
+    let failover = served.duration_since(killed);
     say(format_args!(
-        "  a new lock waits for {waited:.1?} after the failover"
+        "{what}: after the kill, the next primary serves in {failover:.1?}, and has all locks in \
+         {reclaimed:.1?}. A new lock waits for {waited:.1?} after the failover"
     ));
 }
 
@@ -229,8 +152,7 @@ async fn fail_over_behind_sentinel(redis_holds: bool) {
     let before = sentinel.primary_index();
     let replica = &sentinel.servers[1 - before];
     let holds = hold(&ours, &names, replica, || sentinel.pause_replication()).await;
-    let waits = wait(&theirs, &names);
-    measure("Sentinel", holds, waits, theirs.lock("unused"), || {
+    measure("Sentinel", holds, &theirs, "unused", || {
         sentinel.kill_primary();
         sentinel.wait_for_failover(before);
     })
@@ -248,15 +170,14 @@ async fn fail_over_in_a_cluster(redis_holds: bool) {
     let slot = cluster.slot_of("lock");
     let before = cluster.master_of(slot);
     let mut names: Vec<_> = names_on(&cluster, before).take(HELD + 1).collect();
-    let unused = theirs.lock(names.pop().unwrap());
+    let unused = names.pop().unwrap();
     // And one at another master, which the failover does not concern.
     let elsewhere = names_on(&cluster, (before + 1) % 3).next().unwrap();
     let bystander = ours.lock(elsewhere).with_ttl(LONG);
     let bystander = bystander.acquire().await.unwrap();
     let replica = &cluster.nodes[before + 3];
     let holds = hold(&ours, &names, replica, || cluster.pause_replication(before)).await;
-    let waits = wait(&theirs, &names);
-    measure("Cluster", holds, waits, unused, || {
+    measure("Cluster", holds, &theirs, &unused, || {
         cluster.nodes[before].stop();
         cluster.wait_for_failover(slot, before);
     })

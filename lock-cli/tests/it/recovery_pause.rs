@@ -74,3 +74,25 @@ fn an_ambiguous_length_is_rejected() {
         assert_eq!(Tool::start(run(&stage, length, "")).code(), 64, "{length}");
     }
 }
+
+#[test]
+fn a_command_and_a_leader_survive_an_empty_restart() {
+    for subcommand in ["run", "lead"] {
+        let mut stage = Stage::new();
+        let script = "echo started >>starts; until [ -e end ]; do sleep 0.05; done";
+        let mut command = stage.tool([
+            subcommand, "--key", "k", "--ttl", "10m", "--", "sh", "-c", script,
+        ]);
+        command.env(
+            "LOCK_URL",
+            format!("{}?recovery_pause=1h", stage.server.url()),
+        );
+        let tool = Tool::start(command);
+        eventually("the start", || stage.path("starts").exists());
+        stage.server.restart_empty();
+        eventually("the lock is back", || stage.is_held());
+        std::fs::write(stage.path("end"), "").unwrap();
+        assert_eq!(tool.code(), 0, "{subcommand}");
+        assert_eq!(stage.read("starts").lines().count(), 1);
+    }
+}

@@ -63,7 +63,8 @@ async fn open_any<T>(endpoint: &Endpoint, open: Open<'_, T>) -> Result<(T, Endpo
         match open(server.clone()).await {
             // Retry at the same address, because another DNS lookup may exceed the connect timeout.
             Err(failure) if server.may_fall_back && failure.may_speak_resp2() => {
-                let server = server.in_resp2();
+                let mut server = server.in_resp2();
+                server.has_closed_on_hello = !failure.is_server_error();
                 let opened = open(server.clone()).await;
                 opened.map(|connection| (connection, server))
             }

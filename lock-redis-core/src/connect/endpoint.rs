@@ -47,6 +47,8 @@ pub struct Endpoint {
     pub protocol: Protocol,
     /// Whether to try RESP2 if the server rejects RESP3.
     pub may_fall_back: bool,
+    /// Whether the connection uses RESP2 because the server has closed one that tried RESP3.
+    pub has_closed_on_hello: bool,
     /// Whether the URL accepts a server that may evict locks.
     pub allow_eviction: bool,
     /// The recovery pause that the URL sets.
@@ -136,6 +138,7 @@ impl Endpoint {
             database: 0,
             protocol: Protocol::Resp3,
             may_fall_back: false,
+            has_closed_on_hello: false,
             allow_eviction: false,
             recovery_pause: None,
             is_native: settings.is_native,

@@ -37,6 +37,7 @@
 //! | `take` in `acquire.lua` | `ZADD` | `count_holders` has found fewer live entries than the smallest limit, including the caller's. An exclusive entry, or a value that is no lock, counts as a full lock. |
 //! | `take_over` in `acquire.lua` | `SET PX`, or `ZADD` and then `ZREM` | The predecessor has a live entry, and the new one replaces it. The number of holders and their limits stay the same. |
 //! | `acquire` in `acquire.lua` | `SET NX PX` | The owner already has an entry, so this writes nothing. It only detects a replica. |
+//! | `reclaim.lua` | `SET NX PX`, or `ZADD` | The lock has room, as in `take`, and its counter shows no later grant. The holder's deadline has not passed, and the server is in its recovery pause. |
 //! | `grant` in `parked.lua` | `SET NX PX` | It writes only if the key does not exist. The waiter counts its deadline from before it sent the parked attempt, and the ttl starts later. |
 //!
 //! A copy of an attempt finds its owner's live entry, and adds none. If that entry is gone, the

@@ -200,7 +200,8 @@ async fn each_request_is_resent_by_its_rule() {
 
 #[test]
 fn each_script_has_a_rule() {
-    for (name, ..) in scripts::ALL {
+    // A reclaim stays on the connection of its inspection, so not even `Never` applies to it.
+    for (name, ..) in scripts::ALL.iter().filter(|(name, ..)| *name != "RECLAIM") {
         assert!(RULES.iter().any(|rule| rule.2 == *name), "{name}");
     }
 }

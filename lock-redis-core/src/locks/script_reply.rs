@@ -5,16 +5,19 @@ use std::time::Duration;
 
 use lock_core::Holder;
 use lock_core::backend::kit::Quoted;
-use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind, Owner, Ownership};
+use lock_core::backend::{
+    BackendError, BackendErrorCause, BackendErrorKind, Grant, Owner, Ownership,
+};
 use lock_core::fencing::{FencingRange, FencingToken};
 
 use crate::errors;
 use crate::errors::server_error::{code, without_script_position};
 use crate::reply::Reply;
+use crate::scripts::arguments::from_limit;
 
 /// A reply of one of our scripts, as `lua/prelude.lua` lists them. Some of them are errors.
 pub(crate) enum ScriptReply {
-    Granted(FencingRange),
+    Granted(Grant),
     Busy(Holder),
     Owner(Ownership),
 }
@@ -41,7 +44,8 @@ pub(super) fn is_ours(owner: &[u8]) -> bool {
 impl ScriptReply {
     pub(crate) fn parse(reply: &Reply, fence: &str) -> Result<Self, BackendError> {
         if let Some((token, "")) = usual_grant(reply) {
-            return Ok(Self::Granted(FencingRange::new(token, token)));
+            let fencing = FencingRange::new(token, token);
+            return Ok(Self::Granted(Grant::new(Some(fencing))));
         }
         let Reply::List(parts) = reply else {
             return Err(errors::unexpected_reply());
@@ -62,10 +66,12 @@ impl ScriptReply {
                 let (Some(first), Some(last)) = (number(1), number(2)) else {
                     return Err(errors::unexpected_reply());
                 };
-                Ok(Self::Granted(FencingRange::new(
-                    FencingToken::new(first),
-                    FencingToken::new(last),
-                )))
+                let fencing = FencingRange::new(FencingToken::new(first), FencingToken::new(last));
+                let grant = Grant::new(Some(fencing));
+                let limit = number(3).and_then(|limit| from_limit(limit.cast_signed()));
+                Ok(Self::Granted(
+                    limit.map_or(grant, |limit| grant.with_at_most(limit)),
+                ))
             }
             "busy" => {
                 let last = number(3).filter(|last| *last > 0);

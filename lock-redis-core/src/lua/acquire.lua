@@ -165,5 +165,10 @@ if has_entry and reply[1] ~= 'granted' then
     or redis.pcall('DEL', lock)
   if type(undone) == 'table' then reply = {'left', 'DEL', undone.err} end
 end
+if predecessor ~= '' and reply[1] == 'granted' then
+  -- The holder needs the limit that it has inherited, to reclaim its entry after a restart.
+  local is_exclusive = redis.pcall('TYPE', lock).ok == 'string'
+  reply[4] = is_exclusive and 1 or tonumber(redis.pcall('ZSCORE', lock, '#' .. owner))
+end
 if is_unordered then return {'unordered', reply} end
 return reply

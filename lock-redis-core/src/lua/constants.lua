@@ -1,6 +1,6 @@
 -- Reads: nothing.
 -- Sets: LONGEST_OWNER, MAX_TOKEN, MIN_ARRIVAL, OWNER_RANGE_END, RECHECK, SLOT_SCORE, TOKEN_DIGITS,
---   WOKEN.
+--   WOKEN, scan_budget.
 --
 -- The numbers that several parts use. Arguments of commands are text, because formatting a number
 -- costs the server as much as some commands do.
@@ -21,3 +21,7 @@ local WOKEN = 0.5
 
 -- A waiter that gets no wake-up retries after this time at the latest (ms).
 local RECHECK = 1000
+
+-- How many holders that have ended and how many waiters this run still looks at, because the server
+-- does nothing else meanwhile.
+local scan_budget = 1000

@@ -9,6 +9,8 @@ local wake, publish, counter_ttl = ARGV[1], ARGV[2], ARGV[3]
 
 local function force()
   local reply = busy(lock, counter_key)
+  -- After a restart, a holder could otherwise reclaim the lock that the operator has seen free.
+  if reply[1] == 'absent' and counter_ttl ~= '' then pcall(reserve, counter_key, 1, counter_ttl) end
   if reply[1] ~= 'busy' then return reply end
   local found = data(lock, reply)
   if found then return {'conflict', found} end

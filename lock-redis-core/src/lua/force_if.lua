@@ -20,6 +20,8 @@ end
 
 local function force_if()
   local held = busy(lock, counter_key)
+  -- After a restart, a holder could otherwise reclaim the lock that the operator has seen free.
+  if held[1] == 'absent' and counter_ttl ~= '' then pcall(reserve, counter_key, 1, counter_ttl) end
   if held[1] ~= 'busy' then return held end
   local found = spares_data and data(lock, held)
   if found then return {'conflict', found} end

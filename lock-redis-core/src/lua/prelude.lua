@@ -5,7 +5,7 @@
 -- Functions that most scripts use.
 --
 -- A script returns an array that starts with a word:
---   granted FIRST LAST | held | absent | taken
+--   granted FIRST LAST [INHERITED_LIMIT] | held | absent | taken
 --   busy HOLDER_VALUE PTTL LAST OTHERS, and for waiters RECHECK (ms) ARRIVAL, see acquire.lua
 --   parked                   the next release may grant the attempt, see parked.lua
 --   unordered REPLY          the user may not use the wait queue

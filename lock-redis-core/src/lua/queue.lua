@@ -1,4 +1,4 @@
--- Reads: MIN_ARRIVAL, WOKEN.
+-- Reads: MIN_ARRIVAL, WOKEN, scan_budget.
 -- Sets: admit, scan_budget.
 --
 -- The wait queue of a lock: waiters are served in the order of their first attempts. It is a sorted
@@ -14,10 +14,6 @@
 -- take it or count as dead. A waiter tries again after RECHECK at the latest, and each attempt says
 -- how long it counts as alive. A waiter that was removed gets its place back with its next attempt,
 -- which has its arrival.
-
--- How many holders that have ended and how many waiters this run still looks at, because the server
--- does nothing else meanwhile.
-local scan_budget = 1000
 
 -- Wakes the leading waiters for which the lock has room, and removes those that are dead or do not
 -- listen. The lock has `holders`, whose smallest limit is `limit`. The waiters send their attempts

@@ -316,9 +316,12 @@ macro_rules! public_backend {
             /// Sets how long a server that may have lost locks grants no new one, like
             /// `?recovery_pause=30s` in the URL. Default: 30 s, the default ttl.
             ///
-            /// The pause follows each restart and each failover of a server in use. It covers the
-            /// locks whose ttl is at most this long, so use your longest ttl, and the same length
-            /// in all processes. Renewals, releases and hand-overs go on.
+            /// The pause follows each restart and each failover of a server in use. Renewals,
+            /// releases and hand-overs go on, and holders get back the locks that the server has
+            /// lost. A holder needs to reach the server within this time of its last renewal.
+            ///
+            /// Use the same length in all processes. If it is at least your longest ttl, it also
+            /// covers a holder that is cut off from the server.
             ///
             /// Zero turns the pause off. That suits a server with `appendfsync always` and no
             /// replicas, and locks that only save work.

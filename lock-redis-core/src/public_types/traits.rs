@@ -11,8 +11,8 @@ macro_rules! public_traits {
                 Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
             };
             use ::lock_core::backend::{
-                AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner,
-                Ownership, RenewRequest, Role, Wakeups,
+                AcquireRequest, Attempt, BackendError, Capabilities, Holders, LockBackend, LockKey,
+                Owner, Ownership, ReclaimRequest, RenewRequest, Role, Wakeups,
             };
             use $crate::BoxFuture;
 
@@ -67,6 +67,17 @@ macro_rules! public_traits {
 
                 async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
                     self.0.role(key).await
+                }
+
+                async fn reclaim<'a>(
+                    &self,
+                    request: ReclaimRequest<'a>,
+                ) -> Result<Ownership, BackendError> {
+                    self.0.reclaim(request).await
+                }
+
+                fn add_holders(&self, holders: Holders) {
+                    self.0.add_holders(holders);
                 }
             }
 

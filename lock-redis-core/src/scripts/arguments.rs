@@ -3,6 +3,9 @@
 use std::borrow::Cow;
 use std::time::Duration;
 
+/// The holder limit that the scripts use for readers.
+const UNLIMITED: u32 = 1_000_000_000;
+
 /// A number as an argument. Most of them are 1, 2 or 3, which need no allocation.
 pub(crate) fn argument<N: ToString + PartialEq + From<u8>>(number: N) -> Cow<'static, str> {
     let usual = [(1, "1"), (2, "2"), (3, "3")];
@@ -16,6 +19,20 @@ pub(crate) fn argument<N: ToString + PartialEq + From<u8>>(number: N) -> Cow<'st
 pub(crate) fn milliseconds(ttl: Duration) -> String {
     let milliseconds = ttl.as_nanos().div_ceil(1_000_000).max(1);
     i64::try_from(milliseconds).unwrap_or(i64::MAX).to_string()
+}
+
+/// The maximum number of concurrent holders, as an argument of the scripts.
+pub(crate) fn limit_argument(at_most: u32) -> Cow<'static, str> {
+    argument(at_most.min(UNLIMITED))
+}
+
+/// The maximum number of concurrent holders, from a reply of the scripts.
+pub(crate) fn from_limit(limit: i64) -> Option<u32> {
+    match u32::try_from(limit).ok()? {
+        0 => None,
+        UNLIMITED.. => Some(lock_core::backend::UNLIMITED),
+        limit => Some(limit),
+    }
 }
 
 #[cfg(test)]

@@ -80,6 +80,9 @@ scripts! {
     RELEASE: "constants", "release_arguments", "no_queues", "release_many", "release_held",
     "keep_queue", "queue", "parked", "serve", "prelude", "holders", "release";
 
+    /// KEYS and ARGV: see `lua/reclaim.lua`.
+    RECLAIM: "constants", "prelude", "counter", "holders", "reclaim";
+
     /// KEYS: lock, fencing counter. ARGV: owner.
     SETTLE: "constants", "prelude", "settle";
 

@@ -11,8 +11,9 @@ use std::time::Duration;
 use lock_core::backend::kit::{Pause, RecoveryPause};
 use lock_core::backend::{LockKey, Moment};
 
-use super::facts::{Eviction, Facts};
-use super::marker::{Coverage, MarkerId, PrefixId, Recovery, prune};
+use super::facts::{Eviction, Facts, Identity};
+use super::marker::{Coverage, MarkerUse};
+use super::memory::{MarkerId, PrefixId, prune};
 
 /// How long facts admit attempts. A server's settings and role can change while its connections
 /// stay open. Each inspection also refreshes the marker.
@@ -31,21 +32,11 @@ pub(crate) struct Conditions<'a> {
     pub(crate) marker: Option<MarkerUse<'a>>,
 }
 
-/// Where an attempt finds the marker of the recovery pause.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct MarkerUse<'a> {
-    pub(crate) recovery: &'a Recovery,
-    /// The marker's slot, which a cluster sets for each node that it sends the attempt to.
-    pub(crate) slot: Option<u16>,
-    /// Its slot at a holder's last use, which a migration may have changed since.
-    pub(crate) former_slot: Option<u16>,
-}
-
 impl Conditions<'_> {
     /// The marker that the attempt needs.
     pub(crate) fn marker_id(&self) -> Option<MarkerId> {
         let slot = self.marker?.slot;
-        Some((PrefixId::of(self.key?), slot))
+        Some((PrefixId::of(self.key?.prefix()), slot))
     }
 
     /// Returns the conditions for a node of a cluster whose marker is in `slot`.
@@ -57,30 +48,29 @@ impl Conditions<'_> {
     }
 }
 
-impl<'a> MarkerUse<'a> {
-    pub(crate) const fn new(recovery: &'a Recovery) -> Self {
-        Self {
-            recovery,
-            slot: None,
-            former_slot: None,
-        }
-    }
-}
-
 /// The result of one inspection.
 #[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) facts: Facts,
     /// `None` if the inspection was not for a marker.
     pub(crate) coverage: Option<Coverage>,
+    pub(crate) times: Times,
+}
+
+/// When an inspection has happened. The server has read its clock between the two moments.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Times {
+    pub(crate) sent: Moment,
     pub(crate) received: Moment,
+    /// The server's clock, as the time since 1970, if the inspection has updated a marker.
+    pub(crate) on_server: Option<Duration>,
 }
 
 /// What the server has last reported on a connection, and the time of each reply.
 #[derive(Default)]
 pub(super) struct Admission {
     facts: Option<(Facts, Moment)>,
-    markers: HashMap<MarkerId, (Coverage, Moment)>,
+    markers: HashMap<MarkerId, (Coverage, Times)>,
 }
 
 #[derive(Debug, Clone)]
@@ -96,11 +86,13 @@ pub(super) enum Decision {
 
 impl Admission {
     pub(super) fn record(&mut self, marker: Option<MarkerId>, report: &Report) {
-        let now = report.received;
+        let now = report.times.received;
         self.facts = Some((report.facts.clone(), now));
         if let Some((marker, coverage)) = marker.zip(report.coverage) {
-            prune(&mut self.markers, |(_, at)| at.until(&now) < MAX_AGE);
-            self.markers.insert(marker, (coverage, now));
+            prune(&mut self.markers, |(_, times)| {
+                times.received.until(&now) < MAX_AGE
+            });
+            self.markers.insert(marker, (coverage, report.times));
         }
     }
 
@@ -109,10 +101,15 @@ impl Admission {
         self.markers.clear();
     }
 
-    /// Whether `marker` was updated less than one refresh interval before `last_use`.
-    pub(super) fn has_recorded(&self, marker: MarkerId, last_use: &Moment) -> bool {
-        let recorded = self.markers.get(&marker);
-        recorded.is_some_and(|(_, at)| at.until(last_use) < MAX_AGE)
+    /// The identity of the server, unless it may have changed since the last update of a marker.
+    pub(super) fn identity(&self) -> Option<&Identity> {
+        let (facts, _) = self.facts.as_ref().filter(|_| !self.markers.is_empty())?;
+        facts.identity.as_ref()
+    }
+
+    /// The last update of `marker`.
+    pub(super) fn marker(&self, marker: MarkerId) -> Option<(Coverage, Times)> {
+        self.markers.get(&marker).copied()
     }
 
     /// Returns `None` if the server must be inspected first.
@@ -121,8 +118,8 @@ impl Admission {
         // A marker is never newer than the facts, because each inspection reads them.
         let (coverage, reported) = match conditions.marker_id() {
             Some(marker) => {
-                let (coverage, reported) = self.markers.get(&marker)?;
-                (Some(*coverage), reported)
+                let (coverage, times) = self.markers.get(&marker)?;
+                (Some(*coverage), &times.received)
             }
             None => (None, reported),
         };
@@ -164,6 +161,7 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::topology::memory::Recovery;
 
     const CONNECTING: Conditions<'static> = Conditions {
         key: None,
@@ -175,7 +173,11 @@ mod tests {
         Report {
             facts,
             coverage,
-            received: Moment::now(),
+            times: Times {
+                sent: Moment::now(),
+                received: Moment::now(),
+                on_server: None,
+            },
         }
     }
 
@@ -248,8 +250,8 @@ mod tests {
         advance(Duration::from_millis(100)).await;
         assert_eq!(decisions(&admission), ["inspect", "serve", "inspect"]);
         let marker = paused.marker_id().unwrap();
-        assert!(admission.has_recorded(marker, &Moment::now()));
+        assert!(admission.marker(marker).is_some());
         admission.forget_markers();
-        assert!(!admission.has_recorded(marker, &Moment::now()));
+        assert!(admission.marker(marker).is_none());
     }
 }

@@ -15,6 +15,7 @@ use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 
 use self::inspection::Inspection;
+use self::probe::Probed;
 pub(crate) use self::probe::facts_command;
 use crate::connect::endpoint::{Address, Protocol};
 use crate::driver::Connection;
@@ -34,7 +35,7 @@ pub(crate) type OpenConnection = Open<Session>;
 
 /// A connection of the client library, and what is known about it.
 pub(crate) struct Session {
-    connection: Box<dyn Connection>,
+    probed: Probed,
     protocol: Protocol,
     /// The resolved address. `None` with TLS, where the host name can select the server.
     peer: Option<Address>,
@@ -53,6 +54,10 @@ pub(crate) struct Session {
 }
 
 impl Session {
+    fn connection(&self) -> &dyn Connection {
+        &*self.probed.connection
+    }
+
     /// Records that a request is being sent. Returns whether there was no reply since a long idle
     /// period: if the connection was closed during that period, all concurrent requests are
     /// affected.
@@ -94,7 +99,7 @@ impl Connect for Server {
     async fn connect(&self) -> Result<Session, BackendError> {
         let ((connection, server), switch) = Self::connect(self).await?;
         Ok(Session {
-            connection,
+            probed: Probed::new(connection, server.has_closed_on_hello),
             protocol: server.protocol,
             peer: (!server.tls).then_some(server.address),
             switch,
@@ -152,7 +157,7 @@ impl ManagedConnection {
             let open = Arc::clone(&open);
             runtime.spawn(boxed(async move {
                 // Without the version, Dragonfly would change to RESP2.
-                let hello = open.connection.send(&["HELLO", "3"]).await;
+                let hello = open.connection().send(&["HELLO", "3"]).await;
                 let has_id = hello.as_ref().is_ok_and(has_connection_id);
                 open.has_id.store(has_id, Ordering::Relaxed);
                 if hello.is_err_and(|failure| !failure.is_server_error()) {

@@ -31,6 +31,11 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
+    /// Whether there was neither a restart nor a promotion between the two.
+    pub(crate) fn is_same_server(&self, other: &Self) -> bool {
+        self.run_id == other.run_id && self.replid2 == other.replid2
+    }
+
     pub(crate) fn is_promoted(&self) -> bool {
         self.replid2.bytes().any(|digit| digit != b'0')
     }

@@ -4,30 +4,20 @@
 //! remembers, so one request both reports a loss and learns of the reports of others.
 //! [`RecoveryPause`] decides.
 
-use std::collections::HashMap;
 use std::fmt::Display;
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher, Hash};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::backend::kit::{RecoveryPause, ServerHistory, lock};
-use lock_core::backend::{BackendErrorKind, LockKey, Moment};
+use lock_core::backend::kit::{RecoveryPause, ServerHistory};
+use lock_core::backend::{BackendErrorKind, LockKey};
 
 use super::facts::{Eviction, Facts, Identity};
+use super::memory::{MarkerId, PrefixId, Recovery};
 use super::slots::tag_in_slot;
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::server_error::{is_refusal, kind_if_not_applied, without_script_position};
 use crate::reply::Reply;
 use crate::scripts;
 use crate::scripts::arguments::milliseconds;
-
-/// A backend's setting, and the servers that it has seen. Clones share that memory.
-#[derive(Debug, Clone)]
-pub(crate) struct Recovery {
-    pub(crate) pause: RecoveryPause,
-    /// By the key of the marker.
-    seen: Arc<Mutex<HashMap<String, (Identity, Moment)>>>,
-}
 
 /// Whether the recovery pause protects the locks of one prefix on one server.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,35 +29,41 @@ pub(crate) enum Coverage {
     Moving,
 }
 
+/// Where an attempt finds the marker of the recovery pause.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MarkerUse<'a> {
+    pub(crate) recovery: &'a Recovery,
+    /// The marker's slot, which a cluster sets for each node that it sends the attempt to.
+    pub(crate) slot: Option<u16>,
+    /// Its slot at a holder's last use, which a migration may have changed since.
+    pub(crate) former_slot: Option<u16>,
+}
+
+impl<'a> MarkerUse<'a> {
+    pub(crate) const fn new(recovery: &'a Recovery) -> Self {
+        Self {
+            recovery,
+            slot: None,
+            former_slot: None,
+        }
+    }
+}
+
 /// The marker of one prefix on one primary.
 pub(super) struct Marker {
     pub(super) key: String,
-    /// The key under which the backend has seen the server, if a migration has changed that key.
-    former_key: Option<String>,
-    recovery: Recovery,
-    is_in_cluster: bool,
+    pub(super) id: MarkerId,
+    /// The ID under which the backend has seen the server, if a migration has changed it.
+    former_id: Option<MarkerId>,
+    pub(super) recovery: Recovery,
 }
 
-/// Identifies a marker: its prefix, and in a cluster its slot.
-pub(crate) type MarkerId = (PrefixId, Option<u16>);
-
-/// Identifies a prefix, without an allocation for each attempt.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) struct PrefixId(u64);
-
-impl PrefixId {
-    pub(crate) fn of(key: &LockKey) -> Self {
-        Self(BuildHasherDefault::<DefaultHasher>::default().hash_one(key.prefix()))
-    }
-}
-
-impl Recovery {
-    pub(crate) fn new(pause: RecoveryPause) -> Self {
-        Self {
-            pause,
-            seen: Arc::default(),
-        }
-    }
+/// The reply to the update of some markers.
+pub(super) struct Updated {
+    /// The server's clock, as the time since 1970.
+    pub(super) server_time: Option<Duration>,
+    /// For each marker.
+    pub(super) coverage: Vec<Coverage>,
 }
 
 impl Coverage {
@@ -77,6 +73,8 @@ impl Coverage {
     );
     pub(super) const UNSTABLE: Self =
         Self::NotCovered("it reports another identity on each connection");
+    pub(super) const PROXY: Self =
+        Self::NotCovered("it is a proxy such as twemproxy, whose marker could be on any shard");
     pub(super) const SHARDED: Self =
         Self::NotCovered("it leads to several servers, and only one of them has the marker");
 }
@@ -84,93 +82,118 @@ impl Coverage {
 impl Marker {
     /// In a cluster, `slot` is the primary's lowest slot, which its replica has after a failover. A
     /// prefix with a hash tag keeps its marker in the slot of its locks.
-    pub(super) fn new(
-        prefix: &str,
-        [slot, former_slot]: [Option<u16>; 2],
-        recovery: &Recovery,
-    ) -> Self {
+    pub(super) fn new(prefix: &str, at: MarkerUse<'_>) -> Self {
         let is_tagged = LockKey::__hash_tag(prefix).is_some();
-        let key = |slot: Option<u16>| {
-            let tag = slot.filter(|_| !is_tagged).map_or(0, tag_in_slot);
-            marker_key(prefix, tag)
-        };
+        let tag = at.slot.filter(|_| !is_tagged).map_or(0, tag_in_slot);
+        let prefix_id = PrefixId::of(prefix);
         Self {
-            key: key(slot),
-            former_key: former_slot.map(Some).map(key),
-            recovery: recovery.clone(),
-            is_in_cluster: slot.is_some(),
+            key: marker_key(prefix, tag),
+            id: (prefix_id, at.slot),
+            former_id: at.former_slot.map(|slot| (prefix_id, Some(slot))),
+            recovery: at.recovery.clone(),
         }
     }
 
-    pub(super) const fn pause(&self) -> RecoveryPause {
-        self.recovery.pause
-    }
-
-    /// The command that updates the marker, and returns the facts about the server.
-    pub(super) fn command(&self) -> Vec<String> {
-        let lifetime = milliseconds(RecoveryPause::MARKER_LIFETIME);
-        let command = ["EVAL", &scripts::MARKER.source, "1", &self.key, &lifetime];
-        let mut command = Vec::from(command.map(str::to_owned));
-        let seen = lock(&self.recovery.seen);
-        let former = || seen.get(self.former_key.as_ref()?);
-        if let Some((identity, at)) = seen.get(&self.key).or_else(former) {
-            let age = milliseconds(at.elapsed());
-            command.extend([identity.to_string(), identity.replid.clone(), age]);
+    /// The command that updates `markers`, and returns the facts about the server.
+    pub(super) fn command(markers: &[Self]) -> Vec<String> {
+        let count = markers.len().to_string();
+        let mut command = vec!["EVAL".to_owned(), scripts::MARKER.source.clone(), count];
+        command.extend(markers.iter().map(|marker| marker.key.clone()));
+        command.push(milliseconds(RecoveryPause::MARKER_LIFETIME));
+        for marker in markers {
+            let former = || marker.recovery.last_server(marker.former_id?);
+            command.extend(
+                match marker.recovery.last_server(marker.id).or_else(former) {
+                    Some((identity, age)) => {
+                        [identity.to_string(), identity.replid, milliseconds(age)]
+                    }
+                    None => <[String; 3]>::default(),
+                },
+            );
         }
         command
     }
 
-    /// Interprets the reply to [`command`](Self::command), and remembers the server. Fails if the
-    /// server rejects writes for now: it would reject the attempt too, and the report must follow.
-    pub(super) fn read(&self, facts: &Facts, reply: &Reply) -> Result<Coverage, Failure> {
-        let values = reply.after_word("info").unwrap_or_default();
-        match (&facts.identity, values) {
-            (_, [_, Reply::Text(error)]) => {
-                let error = String::from_utf8_lossy(error);
-                let error = without_script_position(&error);
-                if is_refusal(error) && kind_if_not_applied(error) == BackendErrorKind::Transient {
-                    return Err(Failure::new(FailureKind::ServerError, error));
-                }
-                Ok(Coverage::DENIED)
-            }
-            (
-                Some(identity),
-                [
-                    _,
-                    Reply::Number(first_seen),
-                    Reply::Number(previous_use),
-                    Reply::Text(previous_replid),
-                ],
-            ) => {
-                self.remember(identity);
-                let age = |age: i64| u64::try_from(age).ok().map(Duration::from_millis);
-                let history = ServerHistory {
-                    first_seen: age(*first_seen).unwrap_or_default(),
-                    previous_use: age(*previous_use),
-                    // The server rounds its start and the present time down to seconds.
-                    restart: facts.uptime.map(|time| time.saturating_sub(ROUNDING)),
-                    promotion: identity.is_promoted().then_some(Duration::ZERO),
-                };
-                Ok(Coverage::Covered(if self.is_in_cluster {
-                    let is_successor = identity.replid2.as_bytes() == previous_replid;
-                    since_node_is_up(without_migration(history, is_successor))
-                } else {
-                    history
-                }))
-            }
-            _ if facts.eviction == Eviction::Denied => {
-                Ok(Coverage::NotCovered("the user lacks the permission +info"))
-            }
-            _ => Ok(Coverage::NotCovered("it does not report its identity")),
+    /// Interprets the reply to [`command`](Self::command). Fails if the server rejects writes for
+    /// now: it would reject the attempt too, and the report must follow.
+    pub(super) fn read_all(
+        markers: &[Self],
+        facts: &Facts,
+        reply: &Reply,
+    ) -> Result<Updated, Failure> {
+        if let (Some(identity), Some([_, Reply::Number(now), results @ ..])) =
+            (&facts.identity, reply.after_word("info"))
+            && results.len() == markers.len()
+        {
+            let results = markers.iter().zip(results);
+            let coverage = results.map(|(marker, result)| marker.read(facts, identity, result));
+            return Ok(Updated {
+                server_time: from_millis(*now),
+                coverage: coverage.collect::<Result<_, _>>()?,
+            });
         }
+        let reason = if facts.eviction == Eviction::Denied {
+            "the user lacks the permission +info"
+        } else {
+            "it does not report its identity"
+        };
+        Ok(Updated {
+            server_time: None,
+            coverage: vec![Coverage::NotCovered(reason); markers.len()],
+        })
     }
 
-    fn remember(&self, identity: &Identity) {
-        let recent = self.recovery.pause.recent_use();
-        let mut seen = lock(&self.recovery.seen);
-        prune(&mut seen, |(_, at)| at.elapsed() < recent);
-        seen.insert(self.key.clone(), (identity.clone(), Moment::now()));
+    fn read(
+        &self,
+        facts: &Facts,
+        identity: &Identity,
+        result: &Reply,
+    ) -> Result<Coverage, Failure> {
+        let values = match result {
+            Reply::Text(error) => return coverage_after(&String::from_utf8_lossy(error)),
+            Reply::List(values) => &values[..],
+            _ => &[],
+        };
+        let [
+            Reply::Number(first_seen),
+            Reply::Number(previous_use),
+            Reply::Text(previous_replid),
+        ] = values
+        else {
+            return Ok(Coverage::DENIED);
+        };
+        let mut history = ServerHistory {
+            first_seen: from_millis(*first_seen).unwrap_or_default(),
+            previous_use: from_millis(*previous_use),
+            // The server rounds its start and the present time down to seconds.
+            restart: facts.uptime.map(|time| time.saturating_sub(ROUNDING)),
+            promotion: identity.is_promoted().then_some(Duration::ZERO),
+        };
+        let (_, slot) = self.id;
+        if slot.is_some() {
+            let is_successor = identity.replid2.as_bytes() == previous_replid;
+            history = since_node_is_up(without_migration(history, is_successor));
+        } else if history.previous_use.is_some() {
+            // The former server may have run on after this one's start, as in a rolling update or
+            // a change in DNS. So only the first sight dates the replacement.
+            history.promotion = Some(Duration::ZERO);
+        }
+        Ok(Coverage::Covered(history))
     }
+}
+
+/// Interprets the `error` of a command for a marker.
+fn coverage_after(error: &str) -> Result<Coverage, Failure> {
+    let error = without_script_position(error);
+    if is_refusal(error) && kind_if_not_applied(error) == BackendErrorKind::Transient {
+        return Err(Failure::new(FailureKind::ServerError, error));
+    }
+    Ok(Coverage::DENIED)
+}
+
+/// `None` for a negative number.
+fn from_millis(millis: i64) -> Option<Duration> {
+    u64::try_from(millis).ok().map(Duration::from_millis)
 }
 
 /// The key of a marker. Unless the prefix has a hash tag, `tag` selects the key's server.
@@ -209,31 +232,36 @@ fn without_migration(history: ServerHistory, is_successor: bool) -> ServerHistor
     }
 }
 
-/// Removes the values that are not `needed`, but only when an insertion would grow the map. An
-/// application may have a prefix for each of its customers.
-pub(super) fn prune<K: Eq + Hash, V>(map: &mut HashMap<K, V>, needed: impl Fn(&V) -> bool) {
-    if map.len() == map.capacity() {
-        map.retain(|_, value| needed(value));
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use super::*;
+    use crate::driver::Connection;
+    use crate::fake_server::FakeServer;
     use crate::topology::slot;
+
+    fn marker(prefix: &str, [slot, former_slot]: [Option<u16>; 2], recovery: &Recovery) -> Marker {
+        let at = MarkerUse {
+            recovery,
+            slot,
+            former_slot,
+        };
+        Marker::new(prefix, at)
+    }
 
     #[test]
     fn a_marker_is_reserved_begins_with_its_prefix_and_is_in_its_slot() {
         let recovery = Recovery::new(RecoveryPause::OFF);
         for prefix in ["", "shop:", "a}"] {
             for wanted in [0, 1, 5461, 16383] {
-                let key = Marker::new(prefix, [Some(wanted), None], &recovery).key;
+                let key = marker(prefix, [Some(wanted), None], &recovery).key;
                 assert_eq!(slot(&key), wanted, "{key}");
                 assert!(key.starts_with(prefix) && LockKey::new(&key).is_err());
             }
         }
         let [first, second] =
-            [1, 2].map(|slot| Marker::new("{shop}:", [Some(slot), None], &recovery).key);
+            [1, 2].map(|slot| marker("{shop}:", [Some(slot), None], &recovery).key);
         assert_eq!((slot(&first), &first), (slot("shop"), &second));
     }
 
@@ -245,9 +273,11 @@ mod tests {
             replid: "1".to_owned(),
             replid2: "0".to_owned(),
         };
-        Marker::new("", [Some(0), None], &recovery).remember(&identity);
+        let connection: Arc<dyn Connection> = Arc::new(FakeServer::default());
+        let id = marker("", [Some(0), None], &recovery).id;
+        recovery.remember(id, Some(&identity), &connection);
         let reports = |slots| {
-            let command = Marker::new("", slots, &recovery).command();
+            let command = Marker::command(&[marker("", slots, &recovery)]);
             command.contains(&identity.to_string())
         };
         assert!(reports([Some(10), Some(0)]));

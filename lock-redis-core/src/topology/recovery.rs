@@ -1,20 +1,25 @@
 //! Updates the markers of the recovery pause without an attempt: for a holder, and for an operator.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use lock_core::backend::kit::boxed;
-use lock_core::backend::{BackendError, LockKey, Moment};
+use lock_core::backend::kit::{MarkerActivity, boxed};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use super::admission::{Conditions, Report};
-use super::connection::facts_command;
+use super::connection::{ManagedConnection, facts_command};
 use super::facts::Facts;
-use super::marker::{Coverage, MarkerId, PrefixId, marker_key};
+use super::marker::{Coverage, Marker, MarkerUse, marker_key};
+use super::memory::{Evidence, MarkerId, PrefixId};
 use super::opening::open_for_request;
 use super::request::Transmission;
 use super::server::Server;
 use super::{Deployment, Link, Topology, slot};
+use crate::errors::failure::{Failure, FailureKind};
+
+/// How many markers one request updates. It blocks the server for a few milliseconds.
+const MAX_MARKERS: usize = 500;
 
 impl Deployment {
     /// Identifies the marker that covers `key`.
@@ -23,31 +28,115 @@ impl Deployment {
             Topology::Server(_) => None,
             Topology::Cluster(info) => info.marker_slot(slot(key.as_str())),
         };
-        (PrefixId::of(key), marker_slot)
+        (PrefixId::of(key.prefix()), marker_slot)
     }
 
-    /// Updates the marker of the attempt's key if the connection has closed or is new, or if the
-    /// marker is a minute behind `last_use`. Otherwise this sends nothing. A failure is left to the
-    /// next call, and the renewals report it.
-    pub(crate) async fn record_use(&self, conditions: Conditions<'_>, last_use: &Moment) {
-        let (Ok(link), Some(key)) = (self.link(), conditions.key) else {
+    /// The connection to the server that has `key`, as far as the slot map knows.
+    pub(super) fn server_of(&self, key: &LockKey) -> Option<Arc<ManagedConnection>> {
+        match &*self.link().ok()? {
+            Link::Server(server) => Some(Arc::clone(server)),
+            Link::Cluster(cluster) => cluster.primary_of(slot(key.as_str())),
+        }
+    }
+
+    /// See [`WatchedServer::report`](lock_core::backend::kit::WatchedServer::report). `at` has the
+    /// slot that the markers had at their last use.
+    pub(crate) async fn report(
+        &self,
+        markers: &[MarkerActivity],
+        at: MarkerUse<'_>,
+        is_held: bool,
+    ) {
+        let due = self.due_markers(markers, at, is_held);
+        // The first updates show whether the server is there, whether it is a new one, and whether
+        // it accepts several markers in one request.
+        let mut count = 1;
+        let mut waiting = &due[..];
+        while !waiting.is_empty() {
+            let some = waiting.split_off(..count.min(waiting.len()));
+            count = count.saturating_mul(4).min(MAX_MARKERS);
+            let some = self.due_markers(some.into_iter().flatten().copied(), at, is_held);
+            self.update_together(&some, at).await;
+            let rest = self.due_markers(some, at, is_held);
+            let updates = rest
+                .iter()
+                .map(|marker| boxed(self.update_marker(&marker.key, at)));
+            if join_all(updates).await.contains(&false) {
+                return;
+            }
+        }
+    }
+
+    /// Returns those of `markers` that need an update. This does no I/O.
+    fn due_markers<'a>(
+        &self,
+        markers: impl IntoIterator<Item = &'a MarkerActivity>,
+        at: MarkerUse<'_>,
+        is_held: bool,
+    ) -> Vec<&'a MarkerActivity> {
+        // Nearly all markers have one server, so read its identity once.
+        let mut identities = HashMap::new();
+        let mut due = Vec::new();
+        for marker in markers {
+            let id @ (_, slot) = self.marker_of(&marker.key);
+            let identity = || self.server_of(&marker.key)?.identity();
+            let evidence = match identities.entry(slot).or_insert_with(identity) {
+                Some(identity) => Evidence::Identity(identity),
+                None if is_held => Evidence::Nothing,
+                // A client that holds no lock opens no further connection.
+                None => Evidence::OpenConnection,
+            };
+            if at.recovery.is_due(id, &marker.last_use, &evidence) {
+                due.push(marker);
+            }
+        }
+        due
+    }
+
+    /// Updates the marker of `key`. Returns `false` if the server is not available.
+    async fn update_marker(&self, key: &LockKey, at: MarkerUse<'_>) -> bool {
+        let conditions = Conditions {
+            key: Some(key),
+            allows_eviction: true,
+            marker: Some(at),
+        };
+        let admitted: Result<(), Failure> = boxed(async {
+            match &*self.link()? {
+                Link::Server(server) => {
+                    let open = open_for_request(server).await?;
+                    server
+                        .admit(&open, conditions, Transmission::default())
+                        .await
+                }
+                Link::Cluster(cluster) => cluster.admit(slot(key.as_str()), conditions).await,
+            }
+        })
+        .await;
+        admitted.err().is_none_or(|failure| match failure.kind() {
+            FailureKind::Paused => true,
+            // The user may lack the permission for only this key.
+            FailureKind::ServerError => {
+                self.request_failed(&failure).kind() == BackendErrorKind::Permanent
+            }
+            _ => false,
+        })
+    }
+
+    /// Updates those of `markers` with one request that are in the slot of the first.
+    async fn update_together(&self, markers: &[&MarkerActivity], at: MarkerUse<'_>) {
+        let keys = markers.iter().map(|marker| &marker.key);
+        let keys = Vec::from_iter(keys.filter(|key| LockKey::__hash_tag(key.prefix()).is_none()));
+        let [first, _, ..] = keys[..] else {
             return;
         };
-        let prefix = PrefixId::of(key);
-        match &*link {
-            Link::Server(server) => {
-                if !server.has_recorded((prefix, None), last_use)
-                    && let Ok(open) = boxed(open_for_request(server)).await
-                {
-                    drop(boxed(server.admit(&open, conditions, Transmission::default())).await);
-                }
-            }
-            Link::Cluster(cluster) => {
-                let slot = slot(key.as_str());
-                if !cluster.has_recorded(slot, prefix, last_use) {
-                    drop(boxed(cluster.admit(slot, conditions)).await);
-                }
-            }
+        let (_, slot) = self.marker_of(first);
+        if self.keeps_keys_together()
+            && slot.is_some() == self.is_cluster()
+            && let Some(server) = self.server_of(first)
+        {
+            let keys = keys.iter().filter(|key| self.marker_of(key).1 == slot);
+            let markers = keys.map(|key| Marker::new(key.prefix(), MarkerUse { slot, ..at }));
+            server.update_markers(&Vec::from_iter(markers)).await;
         }
     }
 

@@ -4,8 +4,6 @@
 
 use std::borrow::Cow;
 
-use lock_core::backend::LockKey;
-
 use super::admission::Conditions;
 use super::resend::Resend;
 use crate::scripts::Script;
@@ -128,11 +126,6 @@ impl<'a> Request<'a> {
             call.sends_source = true;
         }
         self
-    }
-
-    /// The first lock, if this is an attempt.
-    pub(crate) fn attempted_key(&self) -> Option<&'a LockKey> {
-        self.conditions?.key
     }
 
     /// The keys that the request names.

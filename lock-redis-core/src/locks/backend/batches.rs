@@ -20,7 +20,7 @@ use crate::locks::keys::{self, Names};
 use crate::locks::script_reply::{Batched, ScriptReply};
 use crate::scripts::arguments::milliseconds;
 use crate::scripts::{self, Publish};
-use crate::topology::marker::MarkerId;
+use crate::topology::memory::MarkerId;
 use crate::topology::{Request, Resend};
 
 /// Whether a test forces batches on or off. With `always`, single requests are batches too, and
@@ -207,12 +207,13 @@ impl Backend {
                 let names = Names::new(locks, ["fence"].into_iter().chain(queue));
                 let keys = Vec::from_iter(keys.chain(names.iter()));
                 let counter_ttl = self.counter_ttl(ttl);
-                let ttl = milliseconds(ttl);
-                let args = Vec::from_iter([&*ttl, &*counter_ttl].into_iter().chain(owners));
+                let entry_ttl = milliseconds(ttl);
+                let args = Vec::from_iter([&*entry_ttl, &*counter_ttl].into_iter().chain(owners));
                 let script = &scripts::ACQUIRE_MANY;
                 let request = Request::script(script, &keys, &args, Resend::AfterIdle)
                     .with_conditions(conditions);
-                let reply = boxed(self.try_run(&request)).await?;
+                let reply = boxed(self.deployment.run(&request)).await?;
+                self.note_use(first, ttl);
                 Ok(ScriptReply::parse_attempts(&reply, members.len()))
             }
             Kind::Release { publish } => {
@@ -222,7 +223,7 @@ impl Backend {
                 let args = owners.zip(channels.iter()).flat_map(<[_; 2]>::from);
                 let args = Vec::from_iter(args.chain([publish.argument()]));
                 let request = Request::script(&scripts::RELEASE, &keys, &args, Resend::AsRelease);
-                let reply = boxed(self.try_run(&request)).await?;
+                let reply = boxed(self.deployment.run(&request)).await?;
                 let results = ScriptReply::parse_ownerships(&reply, members.len()).into_iter();
                 Ok(results.map(|one| one.map(Batched::Released)).collect())
             }

@@ -9,11 +9,11 @@ use lock_core::backend::force::{Age, HolderDetails, LockDetails, WaiterDetails};
 use lock_core::backend::{BackendError, LockKey};
 
 use super::Backend;
-use super::queue::from_limit;
 use super::reads::Read;
 use crate::errors::unexpected_reply;
 use crate::locks::script_reply::{ScriptReply, is_ours};
 use crate::reply::Reply;
+use crate::scripts::arguments::from_limit;
 
 impl Backend {
     /// See [`ForceRelease::details`](lock_core::ForceRelease::details).

@@ -109,20 +109,22 @@ impl Backend {
         let finding = |verdict, text: &str, advice| Finding::new("recovery", verdict, text, advice);
         let setting = self.recovery.pause;
         match report.coverage {
-            Some(Coverage::Covered(history)) => match setting.decide(&history, &report.received) {
-                Some(pause) if pause.is_recovery => {
-                    let advice = "wait: held locks go on, and new ones are granted afterwards";
-                    finding(Verdict::Warning, pause.error(server).summary(), advice)
+            Some(Coverage::Covered(history)) => {
+                match setting.decide(&history, &report.times.received) {
+                    Some(pause) if pause.is_recovery => {
+                        let advice = "wait: held locks go on, and new ones are granted afterwards";
+                        finding(Verdict::Warning, pause.error(server).summary(), advice)
+                    }
+                    _ => {
+                        let length = setting.length();
+                        let text = format!(
+                            "new locks wait for {length:?} after a restart or a failover, and do \
+                             not wait now"
+                        );
+                        Finding::passed("recovery", text)
+                    }
                 }
-                _ => {
-                    let length = setting.length();
-                    let text = format!(
-                        "new locks wait for {length:?} after a restart or a failover, and do not \
-                         wait now"
-                    );
-                    Finding::passed("recovery", text)
-                }
-            },
+            }
             Some(Coverage::NotCovered(reason)) => {
                 let text = not_covered(server, reason);
                 finding(Verdict::Unknown, &text, NOT_COVERED_ADVICE)

@@ -19,7 +19,7 @@ impl Backend {
         let unused_key = self.channel(key)?;
         let keys = [unused_key.as_str()];
         let request = Request::script(&scripts::ROLE, &keys, &[], Resend::AfterIdle);
-        let reply = match boxed(self.try_run(&request)).await {
+        let reply = match boxed(self.deployment.run(&request)).await {
             Ok(reply) => reply,
             Err(failure) if failure.is_missing_command() => Reply::Nil,
             Err(failure) => return Err(self.request_failed(&failure)),

@@ -8,8 +8,8 @@ mod grouping;
 mod operations;
 mod queue;
 mod reads;
+mod recovery;
 mod renewals;
-mod reporters;
 mod requests;
 mod traits;
 
@@ -18,7 +18,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use lock_core::backend::kit::{PerRuntime, RecoveryPause};
+use lock_core::backend::kit::{RecoveryPause, Watcher};
 use lock_core::backend::{BackendError, LockKey, Moment};
 
 use crate::locks::keys;
@@ -28,12 +28,11 @@ use crate::scripts::arguments::milliseconds;
 use crate::scripts::{self, Publish};
 use crate::topology::Deployment;
 use crate::topology::admission::Conditions;
-use crate::topology::marker::Recovery;
+use crate::topology::memory::Recovery;
 use crate::wakeups::RedisWakeups;
 use batches::Batches;
 use grouping::LearnedGrouping;
 use reads::Reads;
-use reporters::Reporters;
 
 /// How long a fencing counter outlives its lock by default.
 const COUNTER_LIFETIME: Duration = Duration::from_mins(15);
@@ -67,7 +66,7 @@ pub struct Backend {
     grouping: Arc<LearnedGrouping>,
     batches: Arc<Batches>,
     reads: Arc<Reads>,
-    reporters: Arc<PerRuntime<Reporters>>,
+    watcher: Arc<Watcher>,
     created: Moment,
 }
 
@@ -133,7 +132,7 @@ impl Backend {
             grouping: Arc::default(),
             batches: Arc::new(Batches::new()),
             reads: Arc::new(Reads::new(scripts::MAX_TOGETHER)),
-            reporters: Arc::default(),
+            watcher: Arc::default(),
             created: Moment::now(),
             deployment,
         }

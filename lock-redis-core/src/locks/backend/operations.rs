@@ -8,10 +8,10 @@ use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, Busy, Grant, LockBackend as _,
     LockKey, Owner, Ownership,
 };
-use lock_core::fencing::{FencingRange, MAX_TOKENS};
+use lock_core::fencing::MAX_TOKENS;
 
 use super::Backend;
-use super::queue::{QueuedWaiter, limit_of};
+use super::queue::QueuedWaiter;
 use super::reads::Read;
 use crate::errors::{after_unsettled_attempt, unexpected_reply};
 use crate::locks::busy::busy;
@@ -19,7 +19,7 @@ use crate::locks::native::AclCheck;
 use crate::locks::replicas::{Granted, Replicas};
 use crate::locks::script_reply::{Batched, ScriptReply};
 use crate::scripts;
-use crate::scripts::arguments::{argument, milliseconds};
+use crate::scripts::arguments::{argument, limit_argument, milliseconds};
 use crate::topology::{Request, Resend};
 use crate::wakeups::Parking;
 
@@ -49,7 +49,9 @@ impl Backend {
         }
         let pending = self.begin_request();
         let is_unsettled = match self.attempt_in_batch(pending.as_ref(), &request).await? {
-            Batched::Granted(fencing) => return self.granted(&request, fencing).await,
+            Batched::Granted(fencing) => {
+                return self.granted(&request, Grant::new(Some(fencing))).await;
+            }
             Batched::SendAlone => false,
             Batched::Unsettled => true,
             Batched::Released(_) => return Err(unexpected_reply()),
@@ -97,7 +99,10 @@ impl Backend {
         } else {
             tokens = argument(request.tokens.clamp(1, MAX_TOKENS));
             let from = request.from.map_or("", Owner::expose);
-            (limit, silence) = (limit_of(request), milliseconds(request.max_silence));
+            (limit, silence) = (
+                limit_argument(request.at_most),
+                milliseconds(request.max_silence),
+            );
             if let Some(parking) = &parking {
                 silence = format!("{silence} {} {}", parking.time.as_millis(), parking.nonce);
             }
@@ -117,6 +122,7 @@ impl Backend {
             Err(error) if is_unsettled => return Err(after_unsettled_attempt(error)),
             reply => reply?,
         };
+        self.note_use(key, request.ttl);
         if let Some(waiter) = unanswered {
             waiter.answered();
         }
@@ -129,11 +135,11 @@ impl Backend {
             return Ok(Attempt::Granted(Grant::default()));
         }
         match ScriptReply::parse(&reply, &fence)? {
-            ScriptReply::Granted(fencing) => {
+            ScriptReply::Granted(grant) => {
                 if request.from.is_none() {
                     self.learned.has_permissions.store(true, Ordering::Relaxed);
                 }
-                self.granted(request, fencing).await
+                self.granted(request, grant).await
             }
             ScriptReply::Busy(holder) => {
                 let busy = busy(request, holder);
@@ -212,7 +218,7 @@ impl Backend {
     ) -> Boxed<'a, Result<Attempt, BackendError>> {
         boxed(async move {
             if let Some(fencing) = parking.grant(request.tokens).await {
-                return self.granted(&request, fencing).await;
+                return self.granted(&request, Grant::new(Some(fencing))).await;
             }
             request.park_for = None;
             let answer = self.try_acquire_alone(&request, false).await;
@@ -224,12 +230,12 @@ impl Backend {
     async fn granted(
         &self,
         request: &AcquireRequest<'_>,
-        fencing: FencingRange,
+        grant: Grant,
     ) -> Result<Attempt, BackendError> {
         if let Some(replicas) = &self.replicas {
             boxed(self.wait_for_replicas(replicas, request)).await?;
         }
-        Ok(Attempt::Granted(Grant::new(Some(fencing))))
+        Ok(Attempt::Granted(grant))
     }
 
     /// Waits until enough replicas have acknowledged a grant, and releases the lock if they do not.

@@ -1,6 +1,5 @@
 //! Waiters in the queue that the server keeps for each lock: see `lua/queue.lua`.
 
-use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -17,11 +16,8 @@ use crate::locks::keys;
 use crate::locks::script_reply::ScriptReply;
 use crate::reply::Reply;
 use crate::scripts;
-use crate::scripts::arguments::argument;
+use crate::scripts::arguments::limit_argument;
 use crate::topology::{Request, Resend};
-
-/// The holder limit that the scripts use for readers.
-const UNLIMITED: u32 = 1_000_000_000;
 
 /// The identity of a waiter in the scripts.
 pub(super) struct QueuedWaiter {
@@ -80,20 +76,6 @@ impl Drop for UnansweredWaiter {
     }
 }
 
-/// The maximum number of concurrent holders, as an argument of the scripts.
-pub(super) fn limit_of(request: &AcquireRequest<'_>) -> Cow<'static, str> {
-    argument(request.at_most.min(UNLIMITED))
-}
-
-/// The maximum number of concurrent holders, from a reply of the scripts.
-pub(super) fn from_limit(limit: i64) -> Option<u32> {
-    match u32::try_from(limit).ok()? {
-        0 => None,
-        UNLIMITED.. => Some(lock_core::backend::UNLIMITED),
-        limit => Some(limit),
-    }
-}
-
 impl Backend {
     /// The key of the wait queue. `None` if locks have none.
     pub(super) fn queue(&self, key: &LockKey) -> Result<Option<String>, BackendError> {
@@ -116,7 +98,7 @@ impl Backend {
         }
         let wakeups = self.wakeups.as_ref()?;
         wakeups.is_listening(request.key).then(|| QueuedWaiter {
-            member: wakeups.new_waiter(&limit_of(request)),
+            member: wakeups.new_waiter(&limit_argument(request.at_most)),
             arrival: String::new(),
             listening: true,
         })
@@ -192,7 +174,7 @@ impl Backend {
         let listening = waiter.as_ref().is_some_and(|waiter| waiter.listening)
             && wakeups.is_listening(request.key);
         let member = waiter.map_or_else(
-            || wakeups.new_waiter(&limit_of(request)),
+            || wakeups.new_waiter(&limit_argument(request.at_most)),
             |waiter| waiter.member,
         );
         busy.with_place(Place::new(format!("{member} {arrival}")))

@@ -80,7 +80,7 @@ impl Backend {
             args.push(&count);
         }
         let request = Request::script(script, &keys, &args, Resend::AfterIdle);
-        let result = match boxed(self.try_run(&request)).await {
+        let result = match boxed(self.deployment.run(&request)).await {
             Ok(reply) => match reply.after_word("each") {
                 Some(replies) if replies.len() == locks.len() => {
                     let replies = replies.iter().cloned();

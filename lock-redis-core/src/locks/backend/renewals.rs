@@ -52,7 +52,9 @@ impl Backend {
         await_renewals(requests, join_all(sent), has_result).await;
 
         let held = renewals.filter(|one| matches!(one.result.get(), Some(Ok(Ownership::Held))));
-        self.note_use(held.map(|renewal| renewal.request.key));
+        for Renewal { request, .. } in held {
+            self.note_use(request.key, request.held_for());
+        }
         let timeout = || self.request_failed(&Failure::new(FailureKind::Timeout, "no response"));
         let or_timeout =
             |result: OnceLock<_>| result.into_inner().unwrap_or_else(|| Err(timeout()));
@@ -195,7 +197,7 @@ impl Backend {
         }
 
         let request = Request::script(&scripts::RENEW, &keys, &args, resend);
-        let reply = boxed(self.try_run(&request)).await?;
+        let reply = boxed(self.deployment.run(&request)).await?;
         Ok(ScriptReply::parse_ownerships(&reply, batch.len()))
     }
 }

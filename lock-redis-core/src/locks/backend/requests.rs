@@ -10,23 +10,15 @@ use crate::errors::failure::{Failure, after_earlier_copy};
 use crate::locks::keys;
 use crate::reply::{Replies, Reply};
 use crate::scripts::arguments::milliseconds;
-use crate::topology::admission::{Conditions, MarkerUse};
+use crate::topology::admission::Conditions;
+use crate::topology::marker::MarkerUse;
 use crate::topology::{Dispatch, Request, Resend};
 
 impl Backend {
     /// Runs a script. Boxed, for callers to whom an allocation does not matter.
     pub(crate) async fn run(&self, request: &Request<'_>) -> Result<Reply, BackendError> {
-        let reply = boxed(self.try_run(request)).await;
+        let reply = boxed(self.deployment.run(request)).await;
         reply.map_err(|failure| self.request_failed(&failure))
-    }
-
-    /// Runs a script, for callers that can handle a failure.
-    pub(super) async fn try_run(&self, request: &Request<'_>) -> Result<Reply, Failure> {
-        let reply = self.deployment.run(request).await?;
-        if let Some(key) = request.attempted_key() {
-            self.note_use([key]);
-        }
-        Ok(reply)
     }
 
     /// Runs a script whose keys after the first `needed` ones are for the wait queue. While a
@@ -37,14 +29,14 @@ impl Backend {
         request: &Request<'_>,
         needed: usize,
     ) -> Result<Reply, BackendError> {
-        let mut reply = self.try_run(request).await;
+        let mut reply = self.deployment.run(request).await;
         if let Err(refusal) = &reply
             && self.is_cluster()
             && refusal.is_split()
             && let Some(unordered) = request.with_fewer_keys(needed)
         {
             // Boxed, because it is rare.
-            let second = boxed(async move { self.try_run(&unordered).await }).await;
+            let second = boxed(async move { self.deployment.run(&unordered).await }).await;
             reply = after_earlier_copy(refusal.may_be_resent(), second);
         }
         reply.map_err(|failure| self.request_failed(&failure))
@@ -100,7 +92,7 @@ impl Backend {
         let set = Request::pipeline(key, &set, Dispatch::Sequential, Resend::AfterIdle)
             .with_conditions(self.conditions(request));
         let reply = self.deployment.send_all(&set).await?.pop();
-        self.note_use([request.key]);
+        self.note_use(request.key, request.ttl);
         Ok(matches!(reply, Some(Ok(Reply::Text(text))) if text == b"OK"))
     }
 

@@ -8,8 +8,8 @@ use lock_core::backend::force::{
     Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
 };
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend, LockKey, Owner, Ownership,
-    RenewRequest, Role, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, Holders, LockBackend, LockKey, Owner,
+    Ownership, ReclaimRequest, RenewRequest, Role, Wakeups,
 };
 
 use super::Backend;
@@ -53,6 +53,8 @@ impl LockBackend for Backend {
             .with_counted(self.has_clock())
             .with_batched_reads(!self.is_native())
             .with_role(!self.is_native())
+            .with_recovery_pause(self.recovery_pause())
+            .with_reclaim(self.recovery_pause().is_some() && self.has_clock())
     }
 
     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
@@ -66,6 +68,14 @@ impl LockBackend for Backend {
 
     async fn role(&self, key: &LockKey) -> Result<Role, BackendError> {
         self.read_role(key).await
+    }
+
+    async fn reclaim<'a>(&self, request: ReclaimRequest<'a>) -> Result<Ownership, BackendError> {
+        self.reclaim_entry(request).await
+    }
+
+    fn add_holders(&self, holders: Holders) {
+        self.watcher.add_holders(holders);
     }
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use lock_core::backend::BackendError;
 use lock_core::backend::kit::{boxed, lock};
-use lock_core::backend::{BackendError, Moment};
 
 use super::node::{Node, PendingNode, Wait};
 use super::{Cluster, ClusterInfo};
@@ -12,7 +12,6 @@ use crate::errors::failure::Failure;
 use crate::reply::Reply;
 use crate::topology::admission::Conditions;
 use crate::topology::connection::ManagedConnection;
-use crate::topology::marker::PrefixId;
 use crate::topology::request::Transmission;
 
 impl ClusterInfo {
@@ -64,18 +63,6 @@ impl Cluster {
             Some((Arc::clone(&self.node(address).connection), Some(slot)))
         });
         markers.collect()
-    }
-
-    /// See [`ManagedConnection::has_recorded`], for the node that has `slot`.
-    pub(in crate::topology) fn has_recorded(
-        &self,
-        slot: u16,
-        prefix: PrefixId,
-        last_use: &Moment,
-    ) -> bool {
-        let owner = self.slots().owner(slot).cloned();
-        let marker = (prefix, self.info.marker_slot(slot));
-        owner.is_some_and(|owner| self.node(&owner).connection.has_recorded(marker, last_use))
     }
 
     /// Inspects the node that has `slot`. After a failure, the next call reads the slot map first.

@@ -9,7 +9,6 @@ use std::sync::{Arc, Mutex};
 use futures_util::future::{BoxFuture, FutureExt as _, Shared, WeakShared};
 use lock_core::backend::Moment;
 use lock_core::backend::kit::{InspectionTimer, boxed, lock, warn};
-use tokio::sync::OnceCell;
 
 use super::pending::PendingReply;
 use super::probe::Probe;
@@ -17,8 +16,10 @@ use super::{ManagedConnection, OpenConnection};
 use crate::errors::failure::{Failure, FailureKind};
 use crate::errors::{EVICTION_ADVICE, NOT_COVERED_ADVICE, not_covered};
 use crate::reply::Reply;
-use crate::topology::admission::{Admission, Conditions, Decision, Report};
-use crate::topology::marker::{Coverage, MarkerId, prune};
+use crate::topology::admission::{Admission, Conditions, Decision, Report, Times};
+use crate::topology::facts::Identity;
+use crate::topology::marker::{Coverage, Marker};
+use crate::topology::memory::{MarkerId, prune};
 use crate::topology::request::Transmission;
 
 /// What is known about the server behind one connection.
@@ -28,8 +29,6 @@ pub(super) struct Inspection {
     /// The requests in flight, which concurrent attempts with the same marker share. Any of them
     /// can poll a request, and it is dropped with the last of them.
     requests: Mutex<HashMap<Option<MarkerId>, WeakShared<Inspecting>>>,
-    /// Whether the server reports another identity on each connection.
-    is_unstable: OnceCell<bool>,
 }
 
 type Inspecting = BoxFuture<'static, Result<Report, Failure>>;
@@ -92,17 +91,36 @@ impl ManagedConnection {
         }
     }
 
-    /// Whether the connection is open, and `marker` knows of a use shortly before `last_use`.
-    /// This does no I/O. It discards a connection that has closed.
-    pub(in crate::topology) fn has_recorded(&self, marker: MarkerId, last_use: &Moment) -> bool {
-        let Some(open) = self.current() else {
-            return false;
-        };
-        if open.connection.is_closed() {
+    /// The identity of the server, if the connection is open and has inspected it. This does no
+    /// I/O. It discards a connection that has closed.
+    pub(in crate::topology) fn identity(&self) -> Option<Identity> {
+        let open = self.current()?;
+        if open.connection().is_closed() {
             self.0.discard(&open);
-            return false;
+            return None;
         }
-        lock(&open.inspection.admission).has_recorded(marker, last_use)
+        lock(&open.inspection.admission).identity().cloned()
+    }
+
+    /// The last update of `marker` over `open`.
+    pub(in crate::topology) fn last_update(
+        open: &OpenConnection,
+        marker: MarkerId,
+    ) -> Option<(Coverage, Times)> {
+        lock(&open.inspection.admission).marker(marker)
+    }
+
+    /// Updates several markers with one request. The result says nothing about the connection, so
+    /// the caller must follow a failure with [`admit`](Self::admit).
+    pub(in crate::topology) async fn update_markers(&self, markers: &[Marker]) {
+        let Some(open) = self.current() else {
+            return;
+        };
+        let reports = open.probed.update(self.server(), markers).await;
+        let mut admission = lock(&open.inspection.admission);
+        for (marker, report) in markers.iter().zip(reports.iter().flatten()) {
+            admission.record(Some(marker.id), report);
+        }
     }
 
     /// Makes the next attempts read their markers. A promotion can keep its connections.
@@ -122,9 +140,9 @@ impl ManagedConnection {
         let Report {
             facts,
             coverage,
-            received,
+            times,
         } = self.inspect(open, conditions, transmission).await?;
-        let decision = Decision::new(&facts, coverage, &received, conditions);
+        let decision = Decision::new(&facts, coverage, &times.received, conditions);
         if let (Decision::Serve, Some(Coverage::NotCovered(reason))) = (&decision, coverage) {
             let text = not_covered(self.server(), reason);
             warn(&format!("{text}: {NOT_COVERED_ADVICE}"));
@@ -194,8 +212,7 @@ fn request(
     marker: Option<MarkerId>,
 ) -> Shared<Inspecting> {
     let request = async move {
-        let is_unstable = &open.inspection.is_unstable;
-        let report = probe.run(&*open.connection, is_unstable).await?;
+        let report = probe.run(&open.probed).await?;
         if probe.is_conclusive(&report) {
             lock(&open.inspection.admission).record(marker, &report);
         }

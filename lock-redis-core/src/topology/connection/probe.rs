@@ -1,6 +1,8 @@
 //! The requests of one inspection. There is only one, unless the server rejects it or has just
 //! replaced another server.
 
+use std::sync::Arc;
+
 use lock_core::backend::kit::boxed;
 use lock_core::backend::{LockKey, Moment};
 use tokio::sync::OnceCell;
@@ -9,7 +11,7 @@ use crate::driver::Connection;
 use crate::errors::failure::Failure;
 use crate::reply::Reply;
 use crate::scripts;
-use crate::topology::admission::{Conditions, Report};
+use crate::topology::admission::{Conditions, Report, Times};
 use crate::topology::facts::Facts;
 use crate::topology::marker::{Coverage, Marker};
 use crate::topology::server::Server;
@@ -20,6 +22,17 @@ pub(super) struct Probe {
     key: Option<LockKey>,
     marker: Option<Marker>,
     is_asking: bool,
+}
+
+/// A connection, and the results of the tests that it needs at most once.
+pub(super) struct Probed {
+    pub(super) connection: Arc<dyn Connection>,
+    /// Whether the server has closed a connection instead of replying to `HELLO`.
+    has_closed_on_hello: bool,
+    /// Whether it does so each time.
+    is_proxy: OnceCell<bool>,
+    /// Whether the server reports another identity on each connection.
+    is_unstable: OnceCell<bool>,
 }
 
 /// The command that returns the [`Facts`]. A script is sent with its source, because the fallback
@@ -39,23 +52,26 @@ impl Probe {
         Self {
             server: server.clone(),
             key: conditions.key.cloned(),
-            marker: marker
-                .map(|(key, at)| Marker::new(key.prefix(), [at.slot, at.former_slot], at.recovery)),
+            marker: marker.map(|(key, at)| Marker::new(key.prefix(), at)),
             is_asking,
         }
     }
 
-    /// `is_unstable` keeps the result of the connection's only check of the server's identity.
-    pub(super) async fn run(
-        &self,
-        connection: &dyn Connection,
-        is_unstable: &OnceCell<bool>,
-    ) -> Result<Report, Failure> {
+    pub(super) async fn run(&self, probed: &Probed) -> Result<Report, Failure> {
         let coverage = match &self.marker {
             None => None,
             Some(_) if self.server.endpoint().is_native => Some(Coverage::NATIVE),
+            // It returns replies in order, so a shard that hangs would delay the locks of all.
+            Some(_) if probed.is_proxy(&self.server).await => Some(Coverage::PROXY),
             // Without `ASKING`, so that a migration never finds the marker on both nodes.
-            Some(marker) => match self.update(marker, connection, is_unstable).await {
+            Some(marker) => match probed
+                .update(&self.server, std::slice::from_ref(marker))
+                .await
+            {
+                Ok(mut reports) => match reports.pop() {
+                    Some(report) => return Ok(report),
+                    None => Some(Coverage::DENIED),
+                },
                 // The redirection is the marker's, and the attempt must follow only its own.
                 Err(failure) if failure.is_redirection() || failure.is_split() => {
                     Some(Coverage::Moving)
@@ -68,13 +84,25 @@ impl Probe {
                 Err(failure) if failure.is_missing_command() || failure.is_unknown_error() => {
                     Some(Coverage::DENIED)
                 }
-                result => return result,
+                Err(failure) => return Err(failure),
             },
         };
-        Ok(Report {
-            facts: self.read_facts(connection).await?,
-            coverage,
+        let sent = Moment::now();
+        let facts = self.read_facts(&*probed.connection).await?;
+        if let (Some(marker), Some(Coverage::NotCovered(_))) = (&self.marker, coverage) {
+            marker
+                .recovery
+                .remember(marker.id, None, &probed.connection);
+        }
+        let times = Times {
+            sent,
             received: Moment::now(),
+            on_server: None,
+        };
+        Ok(Report {
+            facts,
+            coverage,
+            times,
         })
     }
 
@@ -97,49 +125,86 @@ impl Probe {
             Err(failure) => Err(failure),
         }
     }
+}
 
-    async fn update(
+impl Probed {
+    pub(super) fn new(connection: Box<dyn Connection>, has_closed_on_hello: bool) -> Self {
+        Self {
+            connection: connection.into(),
+            has_closed_on_hello,
+            is_proxy: OnceCell::new(),
+            is_unstable: OnceCell::new(),
+        }
+    }
+
+    /// Updates `markers` with one request, and returns a report for each.
+    pub(super) async fn update(
         &self,
-        marker: &Marker,
-        connection: &dyn Connection,
-        is_unstable: &OnceCell<bool>,
-    ) -> Result<Report, Failure> {
-        let command = marker.command();
-        let command: Vec<_> = command.iter().map(String::as_str).collect();
-        let reply = connection.send(&command).await?;
+        server: &Server,
+        markers: &[Marker],
+    ) -> Result<Vec<Report>, Failure> {
+        let command = Marker::command(markers);
+        let command = Vec::from_iter(command.iter().map(String::as_str));
+        let sent = Moment::now();
+        let reply = self.connection.send(&command).await?;
         let received = Moment::now();
         let facts = Facts::from_reply(&reply).unwrap_or_default();
-        let mut coverage = marker.read(&facts, &reply)?;
-        let check = || boxed(self.has_other_identity(marker, &facts));
-        // Only the first client that sees an identity needs to check it.
-        if let Coverage::Covered(history) = coverage
-            && history.first_seen.is_zero()
-            && let Some(pause) = marker.pause().decide(&history, &received)
-            && pause.is_recovery
-            && *is_unstable.get_or_init(check).await
-        {
-            coverage = Coverage::UNSTABLE;
-        }
-        Ok(Report {
-            facts,
-            coverage: Some(coverage),
+        let updated = Marker::read_all(markers, &facts, &reply)?;
+        let times = Times {
+            sent,
             received,
-        })
+            on_server: updated.server_time,
+        };
+        let mut reports = Vec::with_capacity(markers.len());
+        for (marker, mut coverage) in markers.iter().zip(updated.coverage) {
+            let check = || boxed(has_other_identity(server, marker, &facts));
+            // Only the first client that sees an identity needs to check it.
+            if let Coverage::Covered(history) = coverage
+                && history.first_seen.is_zero()
+                && let Some(pause) = marker.recovery.pause.decide(&history, &received)
+                && pause.is_recovery
+                && *self.is_unstable.get_or_init(check).await
+            {
+                coverage = Coverage::UNSTABLE;
+            }
+            let is_covered = matches!(coverage, Coverage::Covered(_));
+            let identity = facts.identity.as_ref().filter(|_| is_covered);
+            marker
+                .recovery
+                .remember(marker.id, identity, &self.connection);
+            reports.push(Report {
+                facts: facts.clone(),
+                coverage: Some(coverage),
+                times,
+            });
+        }
+        Ok(reports)
     }
 
-    /// Whether a second connection shows another identity than `facts`. Such a service would pause
-    /// for each new connection. If the server has really restarted again, the first connection is
-    /// closed, and no attempt relies on this result.
-    async fn has_other_identity(&self, marker: &Marker, facts: &Facts) -> bool {
-        let identity = async {
-            let ((connection, _), _switch) = boxed(self.server.connect()).await.ok()?;
-            let command = facts_command(Some(&marker.key), false);
-            let reply = connection.send(&command).await.ok()?;
-            Facts::from_reply(&reply)?.identity
+    /// Whether the server closes each connection that sends `HELLO`, as twemproxy does. A server
+    /// that is starting can do so once.
+    async fn is_proxy(&self, server: &Server) -> bool {
+        let closes_again = || async {
+            let timeout = server.endpoint().connection_wait;
+            let second = tokio::time::timeout(timeout, boxed(server.connect())).await;
+            matches!(second, Ok(Ok(((_, endpoint), _))) if endpoint.has_closed_on_hello)
         };
-        let timeout = self.server.endpoint().connection_wait;
-        let other = tokio::time::timeout(timeout, identity).await.ok().flatten();
-        let identities = other.zip(facts.identity.as_ref());
-        identities.is_some_and(|(other, first)| other.to_string() != first.to_string())
+        self.has_closed_on_hello && *self.is_proxy.get_or_init(closes_again).await
     }
+}
+
+/// Whether a second connection shows another identity than `facts`. Such a service would pause for
+/// each new connection. If the server has really restarted again, the first connection is closed,
+/// and no attempt relies on this result.
+async fn has_other_identity(server: &Server, marker: &Marker, facts: &Facts) -> bool {
+    let identity = async {
+        let ((connection, _), _switch) = boxed(server.connect()).await.ok()?;
+        let command = facts_command(Some(&marker.key), false);
+        let reply = connection.send(&command).await.ok()?;
+        Facts::from_reply(&reply)?.identity
+    };
+    let timeout = server.endpoint().connection_wait;
+    let other = tokio::time::timeout(timeout, identity).await.ok().flatten();
+    let identities = other.zip(facts.identity.as_ref());
+    identities.is_some_and(|(other, first)| !other.is_same_server(first))
 }

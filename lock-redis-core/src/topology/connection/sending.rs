@@ -48,7 +48,7 @@ impl ManagedConnection {
         is_answered: &AtomicBool,
     ) -> Result<Reply, Failure> {
         let pending = PendingReply::new(self, open, Some(is_answered));
-        let result = open.connection.send(command).await;
+        let result = open.connection().send(command).await;
         pending.finish(&result);
         result
     }
@@ -63,7 +63,7 @@ impl ManagedConnection {
         let pending = PendingReply::new(self, open, None);
         // Every user has the permission for this command, unlike `PING`.
         let command = ["TYPE", key];
-        let result = pending.wait(open.connection.send(&command)).await;
+        let result = pending.wait(open.connection().send(&command)).await;
         pending.finish(&result);
         Ok(self.open().await?)
     }
@@ -89,7 +89,7 @@ impl ManagedConnection {
     }
 
     /// Sends `request` if the server meets its conditions.
-    async fn send_once(
+    pub(in crate::topology) async fn send_once(
         &self,
         open: &Arc<OpenConnection>,
         request: &Request<'_>,
@@ -144,14 +144,14 @@ async fn transmit(
         _ if request.transmission.is_asking => {
             let after_asking = |command: &Vec<_>| [vec!["ASKING"], command.clone()];
             let pairs = Vec::from_iter(commands.iter().flat_map(after_asking));
-            pending.wait(open.connection.send_all(&pairs)).await
+            pending.wait(open.connection().send_all(&pairs)).await
         }
         // A pipeline costs the client libraries several allocations.
-        [command] => match pending.wait(open.connection.send(command)).await {
+        [command] => match pending.wait(open.connection().send(command)).await {
             Err(failure) if !failure.is_server_error() => Err(failure),
             reply => Ok(vec![reply]),
         },
-        _ => pending.wait(open.connection.send_all(commands)).await,
+        _ => pending.wait(open.connection().send_all(commands)).await,
     }
 }
 

@@ -1,7 +1,9 @@
 //! A server loses a lock whose holder still works, and a rival wants that lock.
 //!
-//! The holder never renews, so it does not learn of the loss and relies on its whole ttl. Each
-//! scenario also runs without the pause, and must then show two holders.
+//! The holder never renews, and relies on its whole ttl. Each scenario also runs without the
+//! pause, and must then show two holders.
+
+mod reclaim;
 
 use std::time::UNIX_EPOCH;
 

@@ -13,8 +13,6 @@ async fn new_processes_connections_and_prefixes_do_not_wait() {
     let key = prefixed("k");
     let mut backend = pausing_at(server.url());
     is_granted_soon(&backend, &key).await;
-    // A prefix without a marker has only the uptime, which is rounded to seconds.
-    sleep(SECOND).await;
     for number in 0..3 {
         // A rolling deployment: the next process starts before the last one ends.
         let next = pausing_at(server.url());
@@ -25,8 +23,12 @@ async fn new_processes_connections_and_prefixes_do_not_wait() {
         assert_eq!(wait_for(&backend, &key).await, Duration::ZERO);
 
         let unused = LockKey::with_prefix(&format!("new{number}:"), "k").unwrap();
-        assert_eq!(wait_for(&backend, &unused).await, Duration::ZERO);
+        is_granted_soon(&backend, &unused).await;
     }
+    // Only a server that is younger than the pause waits for the reports under a new prefix.
+    let backend = backend.with_recovery_pause(2 * BRIEF);
+    let unused = LockKey::with_prefix("last:", "k").unwrap();
+    assert_eq!(wait_for(&backend, &unused).await, Duration::ZERO);
 }
 
 #[tokio::test]

@@ -13,22 +13,22 @@ use crate::support::*;
 
 /// The default wait is as long as the default pause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn with_default_settings_a_rival_gets_its_lock_after_the_holder_has_lost_it() {
+async fn with_default_settings_a_holder_keeps_its_lock_and_a_new_lock_waits() {
     if passed_with_default_pause(concat!(
         module_path!(),
-        "::with_default_settings_a_rival_gets_its_lock_after_the_holder_has_lost_it"
+        "::with_default_settings_a_holder_keeps_its_lock_and_a_new_lock_waits"
     )) {
         return;
     }
     let mut server = RedisServer::start();
     let url = server.url();
-    let lock = async || Locks::new(Backend::connect(&url).await.unwrap()).lock("k");
-    let guard = lock().await.acquire().await.unwrap();
+    let lock = async |name| Locks::new(Backend::connect(&url).await.unwrap()).lock(name);
+    let guard = lock("held").await.acquire().await.unwrap();
     let before = Moment::now();
     server.restart_empty();
-    let _granted = lock().await.acquire().await.unwrap();
-    assert!(!guard.is_held());
+    let _granted = lock("new").await.acquire().await.unwrap();
     assert!(before.elapsed() >= 30 * SECOND, "{:?}", before.elapsed());
+    guard.release().await.unwrap();
 }
 
 /// The note that the job is done must not wait for the pause.
@@ -50,8 +50,7 @@ async fn a_job_that_ends_just_after_a_restart_runs_once() {
         is_paused(&pausing_at(&url), &prefixed("other")).await;
         Ok::<_, LockError>(())
     };
-    // The lock is lost, which may be the result.
-    let _ = soon("the first run", first.with(restart)).await;
+    soon("the first run", first.with(restart)).await.unwrap();
     let second = job().await;
     let ran = second.with(async |_| Ok::<_, LockError>(()));
     assert_eq!(soon("a decision", ran).await.unwrap(), None);

@@ -36,8 +36,13 @@ impl Deployment for Pausing {
 
     fn start() -> RedisServer {
         let server = LeastRights::start();
-        // A new server waits for reports, and rounds its uptime to seconds.
-        std::thread::sleep(recovery::BRIEF + SECOND);
+        // A new server waits for reports after its first use. The caller may be in a runtime.
+        let backend = recovery::pausing_at(server.url().replace("redis://", "redis://locks:pw@"));
+        let first_use = move || {
+            let runtime = tokio::runtime::Runtime::new().unwrap();
+            runtime.block_on(recovery::is_granted_soon(&backend, &prefixed("first")));
+        };
+        std::thread::spawn(first_use).join().unwrap();
         server
     }
 
