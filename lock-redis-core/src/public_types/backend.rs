@@ -234,6 +234,9 @@ macro_rules! public_backend {
             /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
             /// backend discovers the others. All nodes must accept the same credentials.
             ///
+            /// This method needs fencelock's feature `redis-cluster` or `fred-cluster`. A
+            /// `redis-cluster://` URL does the same, and needs neither.
+            ///
             /// While a slot migrates to another node, its held locks are renewed and released as
             /// usual. An attempt on a free lock may fail with a transient error.
             ///
