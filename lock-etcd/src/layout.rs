@@ -2,8 +2,8 @@
 //!
 //! As with `etcdctl lock`, each holder has one key in the directory `<folder><lock>/`. Our keys
 //! there are `fencelock-<slot>`. etcd's Go client names each key after its lease ID in hex, and so
-//! do our waiters in `<folder><lock>%queue/`. If the keys of our waiters were in the lock's
-//! directory, they would starve older versions of fencelock.
+//! do our waiters in `<folder><lock>%queue/`. Their keys are outside the lock's directory,
+//! because in this format a waiter's key in that directory blocks every client outside the queue.
 
 use lock_core::backend::LockKey;
 

@@ -1,7 +1,7 @@
 //! Detects environment variables that would move the locks away from the place that the URL names.
 //!
 //! Two processes with the same URL would then both hold a lock. A conflict is an error, because
-//! ignoring the variable would separate this process from those of earlier versions, which obey it.
+//! the client cannot tell which of the two places has the locks of the other processes.
 
 use lock_core::backend::kit::warn;
 use lock_record::kit::Url;

@@ -13,7 +13,8 @@ pub struct JobEvent {
     pub period: String,
     /// When it ended, by the clock of its machine. If the end is unknown, this is when it started.
     pub time: SystemTime,
-    /// How long the body ran. `None` if the end is unknown, and for runs of version 0.1.2.
+    /// How long the body ran. `None` if the end is unknown, or if the store has only the run's
+    /// note.
     pub duration: Option<Duration>,
     /// The label of its lock, such as the host and the process. A long label is truncated.
     pub label: Option<String>,
@@ -41,7 +42,7 @@ pub enum JobOutcome {
     /// user of the lock.
     Skipped,
     /// The job started with [`any_result`](crate::OncePer::any_result), and recorded nothing else.
-    /// It crashed early, or version 0.1.2 ran it.
+    /// It crashed early, or the store has only the run's note.
     Started,
 }
 

@@ -1,8 +1,8 @@
 //! Reads the history of a job: its informational *records*, supplemented by its *notes*, the
 //! entries that say whether a period is done.
 //!
-//! The notes say whether a start without a result is still running. They also show the runs of
-//! version 0.1.2, which writes no records, and runs whose record could not be written.
+//! The notes say whether a start without a result is still running. They also show runs that have
+//! no record: the stored format allows a note without one, and the write of a record can fail.
 
 use std::collections::HashSet;
 use std::time::SystemTime;
@@ -32,7 +32,8 @@ use crate::types::holder::Holder;
 /// - The event of a skipped call replaces the start event of a run in progress, so if that run
 ///   dies, its failure is not recorded.
 /// - It has no event for a period in which no machine has tried, for work under
-///   [`keep_for`](DistributedLock::keep_for), or for older runs of version 0.1.2 and earlier.
+///   [`keep_for`](DistributedLock::keep_for), or for a run that left only a note, once that note
+///   has expired. A note is the entry that says whether a period is done.
 /// - Labels are truncated to 50 to 70 bytes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
