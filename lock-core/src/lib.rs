@@ -37,6 +37,20 @@
 //! Once sent, a request runs to completion, even if the caller drops its future. Every request has
 //! a timeout.
 //!
+//! # Reading order
+//!
+//! The core fits an afternoon. Read these files in order:
+//!
+//! 1. **The traits.** `backend/mod.rs` has [`LockBackend`], the contract of a store.
+//!    `api/provider.rs` has [`LockProvider`], on which applications can depend.
+//! 2. **The three policies.** `policy/retry.rs` decides when a waiter retries, `policy/renewal.rs`
+//!    when a holder renews, and `policy/guard.rs` what dropping a guard does.
+//! 3. **The lock.** `api/lock/mod.rs` has the trait [`Lock`] and [`DistributedLock`], and
+//!    `api/lock/with.rs` has the calls that run a closure.
+//! 4. **The guard.** `api/guard.rs` has [`LockGuard`].
+//! 5. **`Validity`.** `engine/lease/validity/mod.rs` decides until when a holder may trust its
+//!    lock.
+//!
 //! # Finding your way in the code
 //!
 //! | Question | Answer |
