@@ -1,7 +1,8 @@
 //! Batches concurrent attempts and releases into one script call.
 //!
 //! The backend kit of lock-core collects the requests into batches. If no other request joins a
-//! batch, the caller sends its request alone.
+//! batch, the caller sends its request alone. A partial batch does not wait for one that is in
+//! flight: that would save script calls, but lower the throughput over a network.
 //!
 //! Only releases, and exclusive attempts without a place in the wait queue, can be batched. If a
 //! batched attempt finds the lock busy, it is resent alone to get the full response.
