@@ -1,4 +1,4 @@
-//! The programs of the README, the guide and CONTRIBUTING.md work as printed.
+//! The programs of the README and the guide work as printed, and so does `counter`.
 
 use std::fs;
 
