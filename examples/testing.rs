@@ -12,6 +12,8 @@ pub async fn import(locks: &Locks) -> Result<(), LockError> {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
     use fencelock::{MemoryBackend, backend::BackendError};
 
@@ -31,7 +33,7 @@ mod tests {
             store.evict("import"); // The import notices it at its next renewal, within 10 s.
         };
         let (result, ()) = tokio::join!(import(&locks), lose);
-        assert!(matches!(result, Err(LockError::Lost { .. })));
+        assert_matches!(result, Err(LockError::Lost { .. }));
     }
 
     #[tokio::test(start_paused = true)]
@@ -39,6 +41,6 @@ mod tests {
         let store = MemoryBackend::new();
         store.fail_until_healed(BackendError::transient("connection refused"));
         let result = import(&Locks::new(store)).await;
-        assert!(matches!(result, Err(LockError::Backend { .. })));
+        assert_matches!(result, Err(LockError::Backend { .. }));
     }
 }

@@ -1,11 +1,13 @@
 //! Needs a process of its own, because `Locks::install_global` works once per process.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::assert_matches;
+
 use lock_core::{LockError, LockGuard, Locks, with_lock};
 use lock_testkit::Scripted;
 
 fn assert_invalid(error: &LockError, advice: &str) {
-    assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+    assert_matches!(error, LockError::Invalid { .. });
     assert!(error.to_string().contains(advice), "{error}");
 }
 

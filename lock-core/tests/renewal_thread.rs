@@ -7,6 +7,7 @@
     reason = "a test"
 )]
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Mutex, mpsc};
 use std::thread;
@@ -57,10 +58,7 @@ fn an_extension_ends_in_time_while_an_observer_blocks() {
     runtime().block_on(async {
         let guard = Locks::new(observed).lock("k").acquire().await.unwrap();
         let extended = guard.extend(TTL).await;
-        assert!(
-            matches!(extended, Err(LockError::Unknown { .. })),
-            "{extended:?}"
-        );
+        assert_matches!(extended, Err(LockError::Unknown { .. }));
         drop(end);
         // On a busy machine, the thread may need more than one op timeout to continue.
         while guard.extend(TTL).await.is_err() {
@@ -92,7 +90,7 @@ fn a_forked_child_renews_its_own_locks_and_not_those_of_its_parent() {
             let passed = catch_unwind(AssertUnwindSafe(|| {
                 let inherited = self::runtime().block_on(locks.lock("child").acquire());
                 let error = inherited.unwrap_err();
-                assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+                assert_matches!(error, LockError::Invalid { .. });
                 keep_a_lock_in_the_child(&backend);
                 drop((guard, runtime));
                 let releases = backend.calls_of(Op::Release);

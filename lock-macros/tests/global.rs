@@ -2,6 +2,8 @@
 //! `Locks::install_global` works once per process.
 #![allow(clippy::unwrap_used, reason = "a test")]
 
+use std::assert_matches;
+
 use fencelock::{LockError, Locks, MemoryBackend, locked};
 
 #[locked("order:{id}", guard)]
@@ -12,7 +14,7 @@ async fn pay(id: u64) -> Result<String, LockError> {
 #[tokio::test]
 async fn the_global_locks_are_used_and_their_absence_is_an_error_with_advice() {
     let missing = pay(7).await.unwrap_err();
-    assert!(matches!(missing, LockError::Invalid { .. }), "{missing:?}");
+    assert_matches!(missing, LockError::Invalid { .. });
     assert!(
         missing.to_string().contains("Locks::install_global"),
         "{missing}"

@@ -1,5 +1,6 @@
 //! Any one of several locks.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -92,16 +93,10 @@ async fn a_wait_ends_in_time_and_a_failing_store_is_not_busy() {
         shards(&Locks::new(store.clone()), 50).with_wait(5 * SECOND),
         Moment::now(),
     );
-    assert!(matches!(
-        any.acquire().await,
-        Err(LockError::TimedOut { .. })
-    ));
+    assert_matches!(any.acquire().await, Err(LockError::TimedOut { .. }));
     assert!((5..=7).contains(&start.elapsed().as_secs()));
     store.fail_until_healed(BackendError::transient("down"));
-    assert!(matches!(
-        any.acquire().await,
-        Err(LockError::Backend { .. })
-    ));
+    assert_matches!(any.acquire().await, Err(LockError::Backend { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -110,7 +105,7 @@ async fn no_name_or_an_invalid_one_is_refused_before_anything_is_sent() {
     for names in [&[][..], &["a", ""]] {
         let any = Locks::new(store.clone()).any(names);
         for result in [any.acquire().await, any.try_acquire().await] {
-            assert!(matches!(result, Err(LockError::Invalid { .. })));
+            assert_matches!(result, Err(LockError::Invalid { .. }));
         }
     }
     assert!(store.calls().is_empty());

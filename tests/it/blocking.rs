@@ -1,5 +1,6 @@
 //! Locks for threads on a Redis server, as in a command-line tool.
 
+use std::assert_matches;
 use std::thread;
 use std::time::Duration;
 
@@ -90,11 +91,8 @@ fn a_lock_is_renewed_while_the_thread_computes_and_released_at_the_end() {
     // Without the server, each call ends with an error.
     drop(server);
     let refused = other.lock("a").with_wait(SECOND / 2).acquire().unwrap_err();
-    assert!(
-        matches!(
-            refused,
-            LockError::Backend { .. } | LockError::Unknown { .. }
-        ),
-        "{refused:?}"
+    assert_matches!(
+        refused,
+        LockError::Backend { .. } | LockError::Unknown { .. }
     );
 }

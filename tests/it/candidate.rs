@@ -1,5 +1,6 @@
 //! A candidate in the background, in virtual time.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -132,7 +133,7 @@ fn a_candidate_does_not_lead_without_its_runtime() {
         builder.enable_time().build().unwrap()
     };
     let stopped = runtime().block_on(candidate(&store).stop());
-    assert!(matches!(stopped, Err(LockError::NoRuntime { .. })));
+    assert_matches!(stopped, Err(LockError::NoRuntime { .. }));
     let leader = runtime().block_on(async {
         let mut candidate = candidate(&store);
         candidate.next_term().await.map(|_| candidate)
@@ -299,10 +300,7 @@ async fn another_candidate_leads_after_spawned_work_has_failed() {
     });
     let _ = timeout(7 * SECOND, futures_util::future::join_all(replicas)).await;
     let runs = runs.lock().unwrap();
-    assert!(
-        matches!(runs[..], [first, next] if first != next),
-        "{runs:?}"
-    );
+    assert_matches!(runs[..], [first, next] if first != next, "{runs:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,6 +1,8 @@
 //! Entries of other lock libraries exclude our locks, and ours exclude theirs.
 //! `deployments::interop` runs some of the libraries.
 
+use std::assert_matches;
+
 use crate::support::*;
 
 /// Some libraries set no expiry by default. Our clients leave such an entry as it is.
@@ -11,7 +13,7 @@ async fn an_entry_without_an_expiry_is_busy_until_it_is_deleted() {
         server.cli(&["SET", "n", "theirs"]);
         let error = locks.lock("n").with_wait(300 * MS).acquire().await;
         let error = error.unwrap_err();
-        assert!(matches!(error, LockError::TimedOut { .. }), "{error}");
+        assert_matches!(error, LockError::TimedOut { .. });
         assert_eq!(error.holder().unwrap().remaining, None);
         let held = locks.lock("n").status().await.unwrap().unwrap();
         assert_eq!((held.remaining, held.label), (None, None));
@@ -61,10 +63,7 @@ async fn redisson_and_fencelock_report_each_others_locks_as_errors() {
 
         let guard = locks.lock("n").acquire().await.unwrap();
         let refused = server.cli(&["HINCRBY", "n", field, "1"]);
-        assert!(
-            matches!(&refused, Reply::Error(text) if text.starts_with("WRONGTYPE")),
-            "{refused:?}"
-        );
+        assert_matches!(&refused, Reply::Error(text) if text.starts_with("WRONGTYPE"));
         guard.release().await.unwrap();
     }
 }

@@ -1,5 +1,6 @@
 //! Asking an election for its leader and its candidates, in virtual time.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,10 +94,10 @@ async fn a_refused_listing_costs_no_term() {
 async fn a_store_that_cannot_list_says_so() {
     let members = [(); 3].map(|()| Arc::new(crate::store()) as Arc<dyn LockBackend>);
     let election = Locks::new(Quorum::new(members).unwrap()).election("k");
-    assert!(matches!(
+    assert_matches!(
         election.candidates().await,
         Err(LockError::Unsupported { .. })
-    ));
+    );
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The routes of the example `shop`, as axum handlers that depend only on the traits.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -141,5 +142,5 @@ async fn a_function_that_returns_a_lock_error_can_connect() {
 
     assert!(provider("memory://").await.is_ok());
     let error = provider("unknown://").await.unwrap_err();
-    assert!(matches!(error, LockError::Store { .. }), "{error}");
+    assert_matches!(error, LockError::Store { .. });
 }

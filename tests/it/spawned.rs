@@ -1,5 +1,6 @@
 //! Work that must finish: `LockGuard::spawn`, `Locks::drain`, and the recipe for payments.
 
+use std::assert_matches;
 use std::future::pending;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ async fn a_loss_or_a_shutdown_cancels_the_work() {
             _ => assert!(locks.shutdown().await),
         }
         let lost = timeout(30 * SECOND, work).await.unwrap();
-        assert!(matches!(lost, Err(LockError::Lost { reason: it, .. }) if it == reason));
+        assert_matches!(lost, Err(LockError::Lost { reason: it, .. }) if it == reason);
         let start = Moment::now();
         assert!(locks.drain(SECOND).await && start.elapsed().is_zero());
     }

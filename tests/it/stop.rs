@@ -1,6 +1,7 @@
 //! The graceful stop: `Locks::stop`.
 #![allow(clippy::disallowed_methods, reason = "a rule for the library alone")]
 
+use std::assert_matches;
 use std::future::{Pending, pending};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -134,10 +135,7 @@ async fn a_service_with_requests_a_job_and_a_leader_stops_with_one_call() {
     let (has_finished, ()) = tokio::join!(locks.stop(2 * LIMIT), watch_rival);
     assert!(has_finished);
     request.await.unwrap().unwrap();
-    assert!(matches!(
-        leader.await.unwrap(),
-        Err(LockError::Closed { .. })
-    ));
+    assert_matches!(leader.await.unwrap(), Err(LockError::Closed { .. }));
     assert_eq!(handle.ended().await.unwrap(), JobEnd::ShutDown);
     sleep(SECOND / 10).await;
     assert!(rival.is_leader());
@@ -164,7 +162,7 @@ async fn a_stop_waits_for_no_plain_guard_no_waiter_and_no_leader() {
     let waiter = locks.run("k", async |_| panic!("the lock is held"));
     let (led, waited, ()) = tokio::join!(term.run(pending::<()>()), waiter, stop);
     assert!(is_shut_down(&led) && !guard.is_held());
-    assert!(matches!(waited, Err(LockError::Closed { .. })));
+    assert_matches!(waited, Err(LockError::Closed { .. }));
     assert!(store.is_empty());
 }
 
@@ -203,7 +201,7 @@ async fn a_standby_withdraws_first_and_its_call_returns_last() {
     };
     // A program that ends with its election must not cut the body short.
     let ended: Result<(), _> = tokio::select! { ended = standby => ended, ended = stop => ended };
-    assert!(matches!(ended, Err(LockError::Closed { .. })));
+    assert_matches!(ended, Err(LockError::Closed { .. }));
     body.now_or_never().unwrap().unwrap().unwrap();
 }
 
@@ -386,7 +384,7 @@ async fn a_stop_cuts_no_body_of_queued_callers_and_of_loops() {
     assert!(has_finished && store.is_empty());
     let errors = called.into_iter().filter_map(Result::err);
     for error in errors.chain([looped, led.unwrap()]) {
-        assert!(matches!(error, LockError::Closed { .. }), "{error}");
+        assert_matches!(error, LockError::Closed { .. });
     }
 }
 
@@ -426,10 +424,7 @@ async fn the_second_half_of_a_stop_refuses_each_kind_of_work() {
         // This closure starts its work before its future is polled.
         let eager = locks.run("eager", |_: &_| -> Pending<()> { panic!("it was called") });
         for result in results.into_iter().chain([eager.await]) {
-            assert!(
-                matches!(result, Err(LockError::Closed { .. })),
-                "{result:?}"
-            );
+            assert_matches!(result, Err(LockError::Closed { .. }));
         }
     };
     let (has_finished, ()) = tokio::join!(locks.stop(WORK), late);
@@ -489,7 +484,7 @@ async fn a_stop_refuses_a_blocking_call_unless_it_is_inside_a_body() {
     let refused = std::thread::spawn(move || blocking.run("other", |_| ())).join();
     proceed.send(()).unwrap();
     outer.join().unwrap().unwrap().unwrap();
-    assert!(matches!(refused.unwrap(), Err(LockError::Closed { .. })));
+    assert_matches!(refused.unwrap(), Err(LockError::Closed { .. }));
 }
 
 /// The stop and the calls race on several threads.

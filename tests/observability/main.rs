@@ -24,6 +24,7 @@ mod outages;
 mod starts;
 mod warnings;
 
+use std::assert_matches;
 use std::io::Write;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -85,7 +86,7 @@ async fn life(backend: &Scripted) {
     );
     let brief = RetryPolicy::every(MS).max_retries(1);
     let timed_out = locks.lock("secret-name").with_retry(brief).acquire().await;
-    assert!(matches!(timed_out, Err(LockError::TimedOut { .. })));
+    assert_matches!(timed_out, Err(LockError::TimedOut { .. }));
     sleep(TTL).await;
     guard.extend(TTL).await.unwrap();
     backend
@@ -103,7 +104,7 @@ async fn life(backend: &Scripted) {
         .on(Op::Acquire)
         .next(Effect::LoseReply(BackendError::unknown("cut")));
     let unknown = locks.lock("secret-name").try_acquire().await;
-    assert!(matches!(unknown, Err(LockError::Unknown { .. })));
+    assert_matches!(unknown, Err(LockError::Unknown { .. }));
     sleep(TTL).await;
 }
 

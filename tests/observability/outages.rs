@@ -1,5 +1,6 @@
 //! Retries that go on for long report the first error and the recovery.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::backend::kit::Pause;
@@ -113,10 +114,7 @@ async fn a_blocked_runtime_is_named_as_a_cause_of_a_slow_request() {
     assert!(guard.unwrap().is_held());
     let causes = "the store is slow, or the runtime was blocked";
     let warnings = warnings(&log);
-    assert!(
-        matches!(&warnings[..], [line] if line.starts_with(causes)),
-        "{warnings:?}"
-    );
+    assert_matches!(&warnings[..], [line] if line.starts_with(causes), "{warnings:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -130,7 +128,7 @@ async fn a_slow_store_is_reported_once_while_its_locks_are_held() {
     store.on(Op::Renew).next(slow()).next(slow());
     sleep(2 * TTL).await;
     assert!(guard.is_held());
-    assert!(matches!(&warnings(&log)[..], [line] if line.starts_with("the store is slow")));
+    assert_matches!(&warnings(&log)[..], [line] if line.starts_with("the store is slow"));
     let mut all = recorder.snapshotter().snapshot().into_vec().into_iter();
     let counter = all.find(|(key, ..)| key.key().name() == "fencelock_slow_requests_total");
     assert_eq!(counter.unwrap().3, DebugValue::Counter(2));
@@ -202,5 +200,5 @@ async fn a_shortening_that_ends_the_renewals_is_reported() {
         .on(Op::Renew)
         .next(Effect::LoseReply(BackendError::unknown("cut")));
     guard.renew_for(TTL / 3).await.unwrap();
-    assert!(matches!(&warnings(&log)[..], [line] if line.contains("no longer renewed")));
+    assert_matches!(&warnings(&log)[..], [line] if line.contains("no longer renewed"));
 }

@@ -1,5 +1,7 @@
 //! A repeated job reports a start that is in danger, and the periods without a run.
 
+use std::assert_matches;
+
 use fencelock::{BackendError, Locks, MemoryBackend, Per};
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::time::sleep;
@@ -45,7 +47,7 @@ async fn the_first_run_after_a_gap_logs_the_missed_periods() {
         .await;
         let gaps: Vec<_> = text.lines().filter(|it| it.contains("missed")).collect();
         match expected {
-            Some(count) => assert!(matches!(gaps[..], [gap] if gap.contains(count)), "{text}"),
+            Some(count) => assert_matches!(gaps[..], [gap] if gap.contains(count), "{text}"),
             None => assert!(gaps.is_empty(), "{text}"),
         }
     }

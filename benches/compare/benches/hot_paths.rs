@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a benchmark stops at the first failure")]
 
+use std::assert_matches;
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -91,7 +92,7 @@ fn busy(group: &mut BenchmarkGroup<'_, WallTime>, runtime: &Runtime, locks: &Loc
     group.bench_function("try_acquire, held in this process", |bencher| {
         bencher.to_async(runtime).iter(|| async {
             let refused = lock.try_acquire().await;
-            assert!(matches!(refused, Err(LockError::Busy { .. })));
+            assert_matches!(refused, Err(LockError::Busy { .. }));
         });
     });
     drop(guard);

@@ -271,6 +271,8 @@ fn read_messages() -> (Receiver<Message>, JoinHandle<Option<String>>) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn watchdog() -> Watchdog {
@@ -306,7 +308,7 @@ mod tests {
         for now in (0..100_000).step_by(500) {
             watchdog.receive(Message::Deadline(now + 2000), now);
             let action = watchdog.next_action(now);
-            assert!(matches!(action, Action::Wait(_)), "at {now}");
+            assert_matches!(action, Action::Wait(_), "at {now}");
         }
     }
 
@@ -314,12 +316,12 @@ mod tests {
     fn a_lock_that_is_not_renewed_ends_the_command_before_the_deadline() {
         let mut watchdog = watchdog();
         watchdog.receive(Message::Deadline(5000), 0);
-        assert!(matches!(watchdog.next_action(3999), Action::Wait(_)));
+        assert_matches!(watchdog.next_action(3999), Action::Wait(_));
         assert_eq!(watchdog.next_action(4000), Action::Terminate);
-        assert!(matches!(watchdog.next_action(4899), Action::Wait(_)));
+        assert_matches!(watchdog.next_action(4899), Action::Wait(_));
         // A late renewal does not cancel the termination.
         watchdog.receive(Message::Deadline(5300), 4899);
-        assert!(matches!(watchdog.next_action(4999), Action::Wait(_)));
+        assert_matches!(watchdog.next_action(4999), Action::Wait(_));
         assert_eq!(watchdog.next_action(5000), Action::Kill);
         assert_eq!(watchdog.next_action(5001), Action::Kill);
         watchdog.receive(Message::End, 5001);
@@ -334,7 +336,7 @@ mod tests {
             watchdog.receive(Message::End, 500);
             assert_eq!(watchdog.next_action(500), Action::Terminate);
             let before = watchdog.next_action(killed - 1);
-            assert!(matches!(before, Action::Wait(_)), "{deadline:?}");
+            assert_matches!(before, Action::Wait(_), "{deadline:?}");
             assert_eq!(watchdog.next_action(killed), Action::Kill, "{deadline:?}");
             assert!(!watchdog.by_deadline);
         }

@@ -1,5 +1,6 @@
 //! `fencelock run --backoff`. The library's tests check the times of the starts in virtual time.
 
+use std::assert_matches;
 use std::fs;
 
 use rustix::process::Signal;
@@ -58,7 +59,7 @@ fn three_machines_survive_a_short_outage_of_their_job() {
     let script = "date +%s >> starts; [ $(date +%s) -ge $(($(head -n 1 starts) + 3)) ] || exit 3; \
                   echo >> successes";
     let codes = sorted_codes(start_machines(&stage, 3, script));
-    assert!(matches!(codes[..], [0, 0 | 3, 0 | 3]), "{codes:?}");
+    assert_matches!(codes[..], [0, 0 | 3, 0 | 3], "{codes:?}");
     assert_eq!(fs::read_to_string(stage.path("successes")).unwrap(), "\n");
 }
 

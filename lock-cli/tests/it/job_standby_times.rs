@@ -1,5 +1,6 @@
 //! How long a standby of `fencelock run --once-per` waits. The clock is virtual.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::__cli::{AfterBackoff, acquire_after_backoff, as_standby};
@@ -62,14 +63,8 @@ async fn a_hung_holder_ends_the_wait_with_the_period_but_not_before_the_usual_wa
         stand_by(&store).await
     };
     let (early, late) = tokio::join!(stand_by(&store), late);
-    assert!(
-        matches!(&early, (Err(error), 3598..=3599) if error.is_busy()),
-        "{early:?}"
-    );
-    assert!(
-        matches!(&late, (Err(error), 30) if error.is_busy()),
-        "{late:?}"
-    );
+    assert_matches!(&early, (Err(error), 3598..=3599) if error.is_busy());
+    assert_matches!(&late, (Err(error), 30) if error.is_busy());
 }
 
 #[tokio::test(start_paused = true)]
@@ -109,10 +104,7 @@ async fn a_long_outage_behind_a_holder_ends_the_wait() {
             outage(&store, effect, 2 * MINUTE).await;
         };
         let (waited, ()) = tokio::join!(stand_by(&store), fault);
-        assert!(
-            matches!(&waited, (Err(error), 635..=655) if !error.is_busy()),
-            "{waited:?}"
-        );
+        assert_matches!(&waited, (Err(error), 635..=655) if !error.is_busy());
     }
 }
 
@@ -127,7 +119,7 @@ async fn short_outages_do_not_end_the_wait_whenever_they_begin() {
         }
     };
     let (waited, ()) = tokio::join!(stand_by(&store), faults);
-    assert!(matches!(waited, (Ok(true), 1800)), "{waited:?}");
+    assert_matches!(waited, (Ok(true), 1800));
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,7 +140,7 @@ async fn a_recovery_pause_does_not_end_the_wait() {
         store.on(Op::Acquire).clear();
     };
     let (waited, ()) = tokio::join!(stand_by(&store), restart);
-    assert!(matches!(waited, (Ok(true), 899..=901)), "{waited:?}");
+    assert_matches!(waited, (Ok(true), 899..=901));
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,7 +154,7 @@ async fn a_success_ends_the_wait_although_another_client_gets_the_lock() {
         assert!(running.done().await.unwrap_err().is_lost());
     };
     let (waited, ()) = tokio::join!(stand_by(&store), first);
-    assert!(matches!(waited, (Ok(false), 300..=310)), "{waited:?}");
+    assert_matches!(waited, (Ok(false), 300..=310));
 }
 
 #[tokio::test(start_paused = true)]

@@ -166,6 +166,7 @@ tuples!(A B C D E F);
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::net::Ipv6Addr;
 
     use super::*;
@@ -217,7 +218,7 @@ mod tests {
             LockKey::new(format_args!("a:{Fails}")),
         ] {
             let error = key.unwrap_err();
-            assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(error.to_string().contains("Display"), "{error}");
         }
     }

@@ -220,6 +220,7 @@ impl fmt::Debug for Owner {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
     use std::collections::HashSet;
 
     use super::*;
@@ -259,8 +260,9 @@ mod tests {
     #[test]
     fn a_label_is_bounded_and_printable() {
         for bad in ["", "a\nb", "\0", "\u{85}", &"x".repeat(129)] {
-            assert!(
-                matches!(Owner::fresh(Some(bad)), Err(LockError::Invalid { .. })),
+            assert_matches!(
+                Owner::fresh(Some(bad)),
+                Err(LockError::Invalid { .. }),
                 "{bad:?}"
             );
         }

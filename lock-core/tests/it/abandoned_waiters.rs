@@ -1,5 +1,6 @@
 //! Waiters that leave, or that do not run any more, do not block the others.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -68,7 +69,7 @@ async fn a_waiter_that_times_out_does_not_block_others() {
     remove_one(async |_, waiter| {
         let (answer, took) = timed(waiter).await;
         let error = answer.unwrap().unwrap_err();
-        assert!(matches!(error, LockError::TimedOut { .. }), "{error:?}");
+        assert_matches!(error, LockError::TimedOut { .. });
         assert!(error.holder().unwrap().remaining.is_some(), "{error:?}");
         assert!(is_about(took, SECOND), "{took:?}");
     })

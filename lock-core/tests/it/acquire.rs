@@ -1,5 +1,6 @@
 //! Acquiring a lock: owners, late grants, unknown outcomes and time limits.
 
+use std::assert_matches;
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -144,7 +145,7 @@ async fn a_slow_store_causes_few_attempts() {
     backend.on(Op::Acquire).always(Effect::DelayAfter(600 * MS));
     let lock = slow_lock(&backend).with_wait(10 * SECOND);
     let (answer, took) = timed(lock.acquire()).await;
-    assert!(matches!(answer, Err(LockError::Late { .. })), "{answer:?}");
+    assert_matches!(answer, Err(LockError::Late { .. }));
     assert!(took < 10 * SECOND + 2 * 900 * MS + SLACK, "{took:?}");
     assert!(backend.calls_of(Op::Acquire).len() <= 17);
     sleep(SECOND).await;
@@ -173,10 +174,7 @@ async fn an_attempt_of_unknown_outcome_is_released_twice() {
         backend.on(Op::Acquire).next(effect.clone());
         let (answer, took) = timed(lock(&backend).try_acquire()).await;
         let error = answer.unwrap_err();
-        assert!(
-            matches!(error, LockError::Unknown { .. }),
-            "{effect:?}: {error}"
-        );
+        assert_matches!(error, LockError::Unknown { .. }, "{effect:?}: {error}");
         assert!(took < OP + SLACK, "{effect:?}: {took:?}");
         leaks.assert_none(TTL).await;
         assert!(is_free(&backend), "{effect:?}");
@@ -320,13 +318,13 @@ async fn an_error_after_a_resent_attempt_leaves_no_entry() {
         .on(Op::Acquire)
         .next(Effect::LoseReply(BackendError::transient("loading")));
     let error = locks(&backend).lock("k").try_acquire().await.unwrap_err();
-    assert!(matches!(
+    assert_matches!(
         error,
         LockError::Backend {
             transient: true,
             ..
         }
-    ));
+    );
     sleep(CLEAN).await;
     assert!(backend.entries().is_empty());
 }
@@ -376,7 +374,7 @@ async fn acquire_ends_in_time_whatever_the_backend_does() {
                 assert!(!(is_held && answer.is_ok()), "{what}");
                 if is_held && scope == Some(Op::Subscribe) {
                     assert!(took >= wait, "{what}: {took:?}");
-                    assert!(matches!(answer, Err(LockError::TimedOut { .. })), "{what}");
+                    assert_matches!(answer, Err(LockError::TimedOut { .. }), "{what}");
                 }
                 drop(answer);
                 let (_, took) = timed(lock.try_acquire()).await;
@@ -406,10 +404,7 @@ async fn constant_wakeups_do_not_extend_the_wait() {
     };
     let lock = Locks::new(odd).lock("k").with_wait(SECOND);
     let (answer, took) = timed(lock.acquire()).await;
-    assert!(
-        matches!(answer, Err(LockError::TimedOut { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::TimedOut { .. }));
     assert!(is_about(took, SECOND), "{took:?}");
     let attempts = backend.calls_of(Op::Acquire).len();
     assert!(attempts <= 1020, "{attempts} attempts in a second");
@@ -425,10 +420,7 @@ async fn a_changing_place_causes_no_busy_loop() {
     };
     let lock = Locks::new(odd).lock("k").with_wait(100 * MS);
     let (answer, took) = timed(lock.acquire()).await;
-    assert!(
-        matches!(answer, Err(LockError::TimedOut { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::TimedOut { .. }));
     assert!(is_about(took, 100 * MS), "{took:?}");
     let attempts = backend.calls_of(Op::Acquire).len();
     assert!(attempts <= 120, "{attempts} attempts in 100 ms");

@@ -1,5 +1,6 @@
 //! The work of `any` over many busy locks, as a count of polls.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ async fn polls_per_attempt_do_not_grow_with_the_number_of_names() {
         let any = locks.any((0..names).map(|number| ("shard", number)));
         let any = any.with_retry(RetryPolicy::every(wait).give_up_after(wait));
         let result = any.acquire().await;
-        assert!(matches!(result, Err(LockError::TimedOut { .. })));
+        assert_matches!(result, Err(LockError::TimedOut { .. }));
         let attempts = store.attempts.load(Relaxed);
         let polls = store.polls.load(Relaxed);
         assert!(attempts >= 2 * names, "each lock has a waiter");

@@ -1,5 +1,6 @@
 //! Attempts that follow each other closely: in a loop, or right after a guard was dropped.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -88,7 +89,7 @@ async fn an_attempt_waits_for_a_release_without_an_answer_for_one_operation_time
         let start = Moment::now();
         (lock.try_acquire().await, start.elapsed())
     });
-    assert!(matches!(first.0, Err(LockError::Busy { .. })), "{first:?}");
+    assert_matches!(first.0, Err(LockError::Busy { .. }), "{first:?}");
     assert!(is_about(first.1, OP - SECOND), "{first:?}");
     // The first one is next.
     assert!(second.0.unwrap_err().is_busy() && second.1.is_zero());

@@ -1,5 +1,6 @@
 //! Futures that are dropped at any point leave nothing behind.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::*;
@@ -294,13 +295,13 @@ async fn with_leaves_nothing_behind() {
     // The error of the release does not replace that of the body.
     backend.on(Op::Release).next(Effect::FailBefore(refused()));
     let own = locks.with("k", async |_| Err::<(), _>(Failure::Own)).await;
-    assert!(matches!(own, Err(Failure::Own)), "{own:?}");
+    assert_matches!(own, Err(Failure::Own));
     assert_quiet(&backend, &leaks, CLEAN).await;
 
     // A failed release does not replace the value either.
     backend.on(Op::Release).next(Effect::LoseReply(cut()));
     let value = locks.with("k", async |_| Ok::<_, Failure>(7)).await;
-    assert!(matches!(value, Ok(7)));
+    assert_matches!(value, Ok(7));
     assert_quiet(&backend, &leaks, CLEAN).await;
 
     let panicking = spawn({
@@ -321,15 +322,12 @@ async fn with_leaves_nothing_behind() {
         std::future::pending::<Result<(), Failure>>().await
     });
     let (lost, took) = timed(lost).await;
-    assert!(
-        matches!(
-            lost,
-            Err(Failure::Lock(LockError::Lost {
-                reason: LossReason::Taken,
-                ..
-            }))
-        ),
-        "{lost:?}"
+    assert_matches!(
+        lost,
+        Err(Failure::Lock(LockError::Lost {
+            reason: LossReason::Taken,
+            ..
+        }))
     );
     assert!(took < TTL / 3 + SLACK, "{took:?}");
     assert!(backend.evict("k"), "the other owner's entry stays");
@@ -342,7 +340,7 @@ async fn with_leaves_nothing_behind() {
             Ok::<_, LockError>(())
         })
         .await;
-    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost { .. }));
     assert_quiet(&backend, &leaks, CLEAN).await;
 }
 
@@ -473,7 +471,7 @@ async fn shutdown_can_be_cancelled_at_every_point() {
             assert!(locks.shutdown().await);
             assert!(!guard.is_held());
             let error = waiter.await.unwrap().unwrap_err();
-            assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+            assert_matches!(error, LockError::Closed { .. });
         },
         async |cut| {
             // If the locks were not shut down yet, the waiter takes the lock after the guard, and

@@ -1,5 +1,6 @@
 //! Leader election, in virtual time. `property/elections.rs` has random traces.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -137,7 +138,7 @@ async fn an_election_needs_fencing_tokens() {
         election.watch().changed().await.map(drop),
     ];
     for refused in refused {
-        assert!(matches!(refused, Err(LockError::Unsupported { .. })));
+        assert_matches!(refused, Err(LockError::Unsupported { .. }));
     }
     assert_eq!(backend.calls().len(), 0);
 }
@@ -173,7 +174,7 @@ async fn a_shutdown_ends_the_election() {
     sleep(SECOND).await;
     assert!(locks.shutdown().await);
     let ended = leading.await.unwrap();
-    assert!(matches!(ended, Err(LockError::Closed { .. })), "{ended:?}");
+    assert_matches!(ended, Err(LockError::Closed { .. }));
     assert!(is_free(&backend));
 }
 

@@ -1,6 +1,7 @@
 //! The end of a hold: the next caller gets the lock, and work that runs once per period keeps its
 //! result.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::*;
@@ -94,7 +95,7 @@ async fn periodic_work_keeps_its_result_if_the_store_fails_afterwards() {
         Ok("done")
     });
     let lost = lost.await;
-    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -107,7 +108,7 @@ async fn periodic_work_that_fails_may_run_again() {
     let again = lock(&backend)
         .try_with(async |_| Ok::<_, LockError>(()))
         .await;
-    assert!(matches!(again, Err(LockError::Busy { .. })));
+    assert_matches!(again, Err(LockError::Busy { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -142,5 +143,5 @@ async fn a_body_can_return_any_value() {
     assert!(is_free(&backend));
     // A loss is an error, also at the end.
     let lost = lock(&backend).run(async |_| backend.evict("k")).await;
-    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost { .. }));
 }

@@ -1,5 +1,6 @@
 //! The errors of all calls: their kind, their text, and invalid arguments.
 
+use std::assert_matches;
 use std::error::Error;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
@@ -125,7 +126,7 @@ async fn errors_name_the_key_and_no_owner() {
     let guard = lock.acquire().await.unwrap();
 
     let busy = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(busy, LockError::Busy { .. }), "{busy:?}");
+    assert_matches!(busy, LockError::Busy { .. });
     assert!(busy.is_retryable() && busy.to_string().contains("me"));
 
     let waiting = lock.clone().with_wait(100 * MS);
@@ -138,15 +139,12 @@ async fn errors_name_the_key_and_no_owner() {
 
     backend.evict("k");
     let lost = guard.extend(SECOND).await.unwrap_err();
-    assert!(
-        matches!(
-            lost,
-            LockError::Lost {
-                reason: LossReason::Absent,
-                ..
-            }
-        ),
-        "{lost:?}"
+    assert_matches!(
+        lost,
+        LockError::Lost {
+            reason: LossReason::Absent,
+            ..
+        }
     );
     assert!(!lost.is_retryable() && !lost.is_busy());
 
@@ -156,7 +154,7 @@ async fn errors_name_the_key_and_no_owner() {
 
     assert!(locks.shutdown().await);
     let closed = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(closed, LockError::Closed { .. }), "{closed:?}");
+    assert_matches!(closed, LockError::Closed { .. });
     assert!(!closed.is_retryable() && !closed.is_busy());
 
     for error in [busy, timed_out, lost, late, closed] {
@@ -210,25 +208,13 @@ fn no_runtime_is_an_error_before_anything_is_sent() {
     let lock = lock(&backend);
     let mut context = Context::from_waker(Waker::noop());
     let poll = pin!(lock.try_acquire()).poll(&mut context);
-    assert!(
-        matches!(poll, Poll::Ready(Err(LockError::NoRuntime { .. }))),
-        "{poll:?}"
-    );
+    assert_matches!(poll, Poll::Ready(Err(LockError::NoRuntime { .. })));
     let poll = pin!(lock.acquire()).poll(&mut context);
-    assert!(matches!(
-        poll,
-        Poll::Ready(Err(LockError::NoRuntime { .. }))
-    ));
+    assert_matches!(poll, Poll::Ready(Err(LockError::NoRuntime { .. })));
     let poll = pin!(lock.status()).poll(&mut context);
-    assert!(matches!(
-        poll,
-        Poll::Ready(Err(LockError::NoRuntime { .. }))
-    ));
+    assert_matches!(poll, Poll::Ready(Err(LockError::NoRuntime { .. })));
     let poll = pin!(lock.with(async |_| Ok::<_, LockError>(()))).poll(&mut context);
-    assert!(matches!(
-        poll,
-        Poll::Ready(Err(LockError::NoRuntime { .. }))
-    ));
+    assert_matches!(poll, Poll::Ready(Err(LockError::NoRuntime { .. })));
     assert!(backend.calls().is_empty());
 }
 
@@ -241,12 +227,12 @@ fn a_runtime_without_timers_is_an_error() {
         .build()
         .unwrap();
     let error = bare.block_on(lock.acquire()).unwrap_err();
-    assert!(matches!(error, LockError::NoRuntime { .. }), "{error:?}");
+    assert_matches!(error, LockError::NoRuntime { .. });
     assert!(!error.is_retryable() && error.to_string().contains("\"k\""));
-    assert!(matches!(
+    assert_matches!(
         bare.block_on(lock.status()),
         Err(LockError::NoRuntime { .. })
-    ));
+    );
     assert!(backend.calls().is_empty());
 
     // The same lock works on a runtime with timers.
@@ -329,7 +315,7 @@ fn an_error_without_a_lock_keeps_its_text_kind_and_source() {
     ] {
         let error = BackendError::new(kind, "cannot connect").with_source(ClientError);
         let error = LockError::from(error);
-        assert!(matches!(&error, LockError::Store { source, .. } if source.kind() == kind));
+        assert_matches!(&error, LockError::Store { source, .. } if source.kind() == kind);
         assert_eq!(error.to_string(), "cannot connect");
         assert_eq!((error.is_retryable(), error.key()), (is_retryable, None));
         let client = error.source().unwrap();
@@ -345,7 +331,7 @@ async fn a_question_mark_on_into_ticket_returns_the_error_and_releases_the_lock(
         Ok::<_, LockError>(guard.into_ticket().await?)
     };
     let error = hand_over.await.unwrap_err();
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+    assert_matches!(error, LockError::Unsupported { .. });
     tokio::time::sleep(SECOND).await;
     assert!(is_free(&backend));
 }

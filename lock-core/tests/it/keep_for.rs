@@ -1,5 +1,6 @@
 //! The calls of a lock and of a set that are kept after their work.
 
+use std::assert_matches;
 use std::future::pending;
 
 use crate::common::{HOUR, MS, SECOND};
@@ -120,7 +121,7 @@ async fn a_lock_that_cannot_be_kept_fails_before_any_request() {
     for mut call in calls() {
         let backend = Scripted::honest().with_capabilities(Capabilities::new());
         let error = call.on(backend.clone(), pending()).await.unwrap_err();
-        assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+        assert_matches!(error, LockError::Unsupported { .. });
         call.is_shared = true;
         let error = call.on(backend.clone(), pending()).await.unwrap_err();
         assert!(error.to_string().starts_with("invalid keep_for"), "{error}");

@@ -1,5 +1,6 @@
 //! Several locks at once, in virtual time.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,10 +38,10 @@ async fn no_lock_is_taken_if_one_of_them_is_busy() {
         let busy = locks(&backend).lock("b").acquire().await.unwrap();
         let both = both(&backend).with_guard(policy).with_wait(5 * SECOND);
         let refused = both.try_acquire().await.unwrap_err();
-        assert!(matches!(&refused, LockError::Busy { key, .. } if key == busy.key()));
+        assert_matches!(&refused, LockError::Busy { key, .. } if key == busy.key());
         let (refused, waited) = timed(both.acquire()).await;
         let refused = refused.unwrap_err();
-        assert!(matches!(&refused, LockError::TimedOut { key, .. } if key == busy.key()));
+        assert_matches!(&refused, LockError::TimedOut { key, .. } if key == busy.key());
         assert!(is_about(waited, 5 * SECOND), "{waited:?}");
         sleep(MS).await;
         assert_eq!(backend.entries().len(), 1, "only the busy one");
@@ -61,7 +62,7 @@ async fn no_lock_is_taken_if_one_of_them_is_busy() {
 async fn an_invalid_name_is_refused_before_a_lock_is_taken() {
     let backend = Scripted::honest();
     let refused = locks(&backend).all(["a", "", "b"]).acquire().await;
-    assert!(matches!(refused, Err(LockError::Invalid { .. })));
+    assert_matches!(refused, Err(LockError::Invalid { .. }));
     assert_eq!(backend.calls().len(), 0);
     // Nothing to wait for.
     let none = locks(&backend).all([""; 0]).acquire().await.unwrap();
@@ -88,7 +89,7 @@ async fn the_locks_end_together() {
         pending::<()>().await;
     };
     let lost = both.run(body).await;
-    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost { .. }));
     sleep(MS).await;
     assert!(is_free(&backend));
 }
@@ -134,7 +135,7 @@ async fn try_run_makes_one_attempt_and_keeps_the_result_of_its_body() {
     let failed = locks.try_run("b", async |_| Err::<(), _>("failed")).await;
     assert!(failed.unwrap() == Err("failed") && is_free(&backend));
     let lost = both.try_run(async |_| backend.evict("a")).await;
-    assert!(matches!(lost, Err(LockError::Lost { .. })));
+    assert_matches!(lost, Err(LockError::Lost { .. }));
 
     let kept = both.keep_for(HOUR);
     kept.try_run(async |_| ()).await.unwrap();
@@ -196,10 +197,7 @@ async fn a_release_of_several_locks_takes_one_operation_timeout() {
         .next(Effect::HangBefore)
         .next(Effect::HangBefore);
     let (released, took) = timed(guard.release()).await;
-    assert!(
-        matches!(released, Err(LockError::Unknown { .. })),
-        "{released:?}"
-    );
+    assert_matches!(released, Err(LockError::Unknown { .. }));
     assert!(is_about(took, OP), "{took:?}");
 
     // The call goes on if it is dropped.
@@ -227,7 +225,7 @@ async fn periodic_work_under_several_locks_needs_a_store_that_can_keep_them() {
     let capabilities = backend.capabilities().with_any_ttl(false);
     let both = both(&backend.clone().with_capabilities(capabilities));
     let refused = both.keep_for(HOUR).run(async |_| ()).await;
-    assert!(matches!(refused, Err(LockError::Unsupported { .. })));
+    assert_matches!(refused, Err(LockError::Unsupported { .. }));
     assert_eq!(count(&backend, Op::Acquire), 0);
 }
 

@@ -1,5 +1,6 @@
 //! The mocks of the traits, and guards without a store.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -63,7 +64,7 @@ async fn a_loss_cancels_the_body_immediately() {
             sleep(SECOND).await;
             mock::lose(&handle, why);
         });
-        assert!(matches!(result, Err(LockError::Lost { reason, .. }) if reason == why));
+        assert_matches!(result, Err(LockError::Lost { reason, .. }) if reason == why);
         assert!(start.elapsed() < 2 * SECOND);
     }
 }
@@ -78,12 +79,6 @@ async fn the_first_loss_counts() {
 
 #[test]
 fn a_guard_needs_a_valid_key_and_a_runtime() {
-    assert!(matches!(
-        mock::guard_now(""),
-        Err(LockError::Invalid { .. })
-    ));
-    assert!(matches!(
-        mock::guard_now("k"),
-        Err(LockError::NoRuntime { .. })
-    ));
+    assert_matches!(mock::guard_now(""), Err(LockError::Invalid { .. }));
+    assert_matches!(mock::guard_now("k"), Err(LockError::NoRuntime { .. }));
 }

@@ -1,5 +1,6 @@
 //! Names made of parts: different lists of parts give different names.
 
+use std::assert_matches;
 use std::fmt::Display;
 
 use lock_core::{LockError, LockKey, LockName};
@@ -21,7 +22,7 @@ fn key_of(parts: &[String]) -> Option<LockKey> {
     match key {
         Ok(key) => Some(key),
         Err(error) => {
-            assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert_eq!(parts, [""]);
             None
         }
@@ -93,7 +94,7 @@ async fn an_invalid_name_is_reported_before_anything_is_sent() {
             locks.lock(name).status().await.unwrap_err(),
             locks.with(name, body).await.unwrap_err(),
         ] {
-            assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+            assert_matches!(error, LockError::Invalid { .. });
         }
         assert!(backend.calls().is_empty());
     }

@@ -1,5 +1,6 @@
 //! `Locks` behind the trait `LockProvider`, and the options of a `LockSpec`.
 
+use std::assert_matches;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,7 +51,7 @@ async fn an_invalid_name_gives_the_same_error_as_on_locks() {
     for name in names {
         let error = provider.lock(name).run(async |_| ()).await.unwrap_err();
         let expected = locks.run(name, async |_| ()).await.unwrap_err();
-        assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+        assert_matches!(error, LockError::Invalid { .. });
         assert_eq!(error.to_string(), expected.to_string());
     }
     assert!(backend.calls().is_empty());
@@ -76,7 +77,7 @@ async fn an_own_ttl_or_wait_leaves_the_other_options_alone() {
 
         let start = Moment::now();
         let error = lock.acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::TimedOut { .. }), "{error}");
+        assert_matches!(error, LockError::TimedOut { .. });
         assert!(start.elapsed().abs_diff(wait * SECOND) < SECOND / 2);
     }
 }

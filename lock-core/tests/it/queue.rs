@@ -1,6 +1,7 @@
 //! The wait queue of one process: its head alone talks to the store, in order, and callers get
 //! truthful answers.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -200,7 +201,7 @@ async fn a_local_holder_answers_busy_without_a_round_trip() {
     sleep(SECOND).await;
     let calls = backend.calls().len();
     let busy = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(busy, LockError::Busy { .. }), "{busy:?}");
+    assert_matches!(busy, LockError::Busy { .. });
     let holder = busy.holder().unwrap();
     assert_eq!(holder.label.as_deref(), Some("me"));
     assert_eq!(holder.fencing, guard.fencing_token());
@@ -214,7 +215,7 @@ async fn a_local_holder_answers_busy_without_a_round_trip() {
         let waiting = lock.clone().with_retry(policy);
         let (answer, took) = timed(waiting.acquire()).await;
         let error = answer.unwrap_err();
-        assert!(matches!(error, LockError::TimedOut { .. }), "{error:?}");
+        assert_matches!(error, LockError::TimedOut { .. });
         assert_eq!(error.holder().unwrap().label.as_deref(), Some("me"));
         assert!(took < SLACK, "{took:?}");
     }
@@ -270,7 +271,7 @@ async fn an_attempt_behind_a_waiter_repeats_no_busy_answer_that_is_older_than_10
         backend.on(Op::Acquire).always(Effect::HangBefore);
         sleep(age).await;
         let error = lock.try_acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+        assert_matches!(error, LockError::Unknown { .. });
     }
 }
 
@@ -425,7 +426,7 @@ async fn waiters_get_the_error_of_a_failing_store() {
     yield_now().await;
     let (answer, took) = timed(lock.clone().with_wait(SECOND).acquire()).await;
     let error = answer.unwrap_err();
-    assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
+    assert_matches!(error, LockError::Backend { .. });
     assert!(is_about(took, SECOND), "{took:?}");
     head.abort();
 
@@ -479,7 +480,7 @@ async fn a_shutdown_ends_all_waits_in_the_queue() {
         assert!(locks.shutdown().await);
         for waiting in waiting {
             let error = soon("the end", waiting).await.unwrap().unwrap_err();
-            assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+            assert_matches!(error, LockError::Closed { .. });
         }
         assert_eq!(count(&backend, Op::Acquire), attempts);
         drop(guard);

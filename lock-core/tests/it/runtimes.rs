@@ -1,5 +1,6 @@
 //! Runtimes that start and end while locks live on.
 
+use std::assert_matches;
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::sync::LazyLock;
@@ -65,16 +66,16 @@ fn a_guard_that_outlives_its_runtime_is_invalid_at_its_deadline() {
             assert!(!guard.is_held() && !loss.is_held());
             // Its methods work on the runtime that calls them.
             let extended = guard.extend(SECOND).await;
-            assert!(matches!(extended, Err(LockError::Lost { .. })));
+            assert_matches!(extended, Err(LockError::Lost { .. }));
             let released = guard.release().await;
-            assert!(matches!(
+            assert_matches!(
                 released,
                 Ok(())
                     | Err(LockError::Lost {
                         reason: LossReason::Absent,
                         ..
                     })
-            ));
+            );
             drop(lock.acquire().await.unwrap());
         });
     }
@@ -140,10 +141,7 @@ fn a_future_continues_after_its_first_runtime_has_ended() {
     let lock = lock(&backend).with_ttl(200 * MS);
     let future = begin(Box::pin(async move { lock.try_acquire().await }));
     let answer = paused().block_on(async { timeout(10 * SECOND, future).await.unwrap() });
-    assert!(
-        matches!(answer, Err(LockError::Unknown { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::Unknown { .. }));
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! Locks with several holders: readers and semaphores.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::*;
@@ -51,11 +52,11 @@ async fn unsupported_locks_and_bad_limits_send_nothing() {
     for lock in [lock.clone().shared(), lock.clone().permits(5)] {
         for answer in [lock.acquire().await, lock.try_acquire().await] {
             let error = answer.unwrap_err();
-            assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
+            assert_matches!(error, LockError::Unsupported { .. });
         }
     }
     let error = lock.clone().permits(0).acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+    assert_matches!(error, LockError::Invalid { .. });
     assert!(backend.calls().is_empty());
     assert!(lock.permits(1).acquire().await.is_ok(), "exclusive");
 }
@@ -138,5 +139,5 @@ async fn a_shutdown_ends_all_holders_and_waiters() {
     assert!(locks.shutdown().await);
     assert!(is_free(&backend) && !holders.iter().any(LockGuard::is_held));
     let error = waiting.await.unwrap().unwrap_err();
-    assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+    assert_matches!(error, LockError::Closed { .. });
 }

@@ -1,5 +1,6 @@
 //! Shutdown: it releases all locks, and ends all waits, in time.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,7 @@ async fn a_shutdown_rejects_new_calls() {
     let ticket = lock.acquire().await.unwrap().into_ticket().await.unwrap();
     assert!(locks.shutdown().await);
     let calls = backend.calls().len();
-    let closed = |error: LockError| assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+    let closed = |error: LockError| assert_matches!(error, LockError::Closed { .. });
     closed(lock.acquire().await.unwrap_err());
     closed(lock.try_acquire().await.unwrap_err());
     closed(lock.status().await.unwrap_err());
@@ -99,15 +100,12 @@ async fn a_shutdown_releases_the_locks_and_signals_the_loss() {
 
 fn assert_shut_down<T>(answer: Result<T, LockError>) {
     let error = answer.err().expect("an error");
-    assert!(
-        matches!(
-            error,
-            LockError::Lost {
-                reason: LossReason::ShutDown,
-                ..
-            }
-        ),
-        "{error:?}"
+    assert_matches!(
+        error,
+        LockError::Lost {
+            reason: LossReason::ShutDown,
+            ..
+        }
     );
 }
 
@@ -145,7 +143,7 @@ async fn a_shutdown_ends_every_wait() {
         for waiter in waiters {
             let (answer, took) = timed(waiter).await;
             let error = answer.unwrap().unwrap_err();
-            assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+            assert_matches!(error, LockError::Closed { .. });
             assert!(took < SLACK, "{scenario}: {took:?}");
         }
         leaks.assert_none(CLEAN).await;
@@ -203,7 +201,7 @@ async fn nothing_is_sent_when_a_shutdown_is_over() {
     let (is_done, ()) = tokio::join!(locks.shutdown(), async { subscribe.reply_honestly().await });
     assert!(is_done);
     let error = waiter.await.unwrap().unwrap_err();
-    assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+    assert_matches!(error, LockError::Closed { .. });
     assert_eq!(backend.calls_of(Op::Acquire).len(), 1);
     assert_eq!(backend.entries()["k"].owner, thief);
 }
@@ -224,7 +222,7 @@ async fn a_grant_during_a_shutdown_is_released() {
             "it waits for the attempt and its release"
         );
         let error = waiter.await.unwrap().unwrap_err();
-        assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+        assert_matches!(error, LockError::Closed { .. });
         leaks.assert_none(CLEAN).await;
         let releases = backend.calls_of(Op::Release).len();
         assert_eq!(releases, 1, "granted, so that nothing comes late");

@@ -1,5 +1,7 @@
 //! A renewal has one time limit, which is as long as its lease can afford.
 
+use std::assert_matches;
+
 use lock_core::LockError;
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::time::sleep;
@@ -66,7 +68,7 @@ async fn a_renewal_that_is_due_blocks_no_update_of_a_capped_lease() {
     backend.on(Op::Renew).next(Effect::HangBefore);
     // The renewal falls due while this shortening has no answer.
     let error = guard.renew_for(4 * SECOND).await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     soon("the update", guard.renew_for(SECOND)).await.unwrap();
 }
 

@@ -1,6 +1,7 @@
 //! A store that answers each request, but later than the operation timeout. All settings are the
 //! defaults, unless a test names one.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -85,7 +86,7 @@ async fn the_limits_of_callers_stay_and_their_errors_name_the_setting() {
     }
     for wait in (0..20).map(|it| it * SECOND) {
         let (result, took) = timed(lock.clone().with_wait(wait).acquire()).await;
-        assert!(matches!(result, Err(LockError::Unknown { .. })));
+        assert_matches!(result, Err(LockError::Unknown { .. }));
         assert!(took <= wait + OP + SLACK, "{took:?} for {wait:?}");
     }
 }

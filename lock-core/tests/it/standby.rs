@@ -1,5 +1,6 @@
 //! Candidates with a standby interval, which wait outside the store's queue.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -350,7 +351,7 @@ async fn an_interval_out_of_range_is_rejected_before_any_request() {
         let mut candidate = election(interval).spawn();
         assert!(candidate.next_term().await.is_none());
         for error in [ended, candidate.stop().await].map(Result::unwrap_err) {
-            assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(
                 error
                     .to_string()

@@ -1,5 +1,6 @@
 //! On a store without a queue, a process that takes a lock again and again starves no other.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -273,7 +274,7 @@ async fn claims_need_a_key_of_at_most_495_bytes() {
 #[test]
 fn the_key_of_a_claim_is_reserved() {
     for key in [CLAIM_KEY, "{tag}k:fencelock:tag:next"] {
-        assert!(matches!(LockKey::new(key), Err(LockError::Invalid { .. })));
+        assert_matches!(LockKey::new(key), Err(LockError::Invalid { .. }));
     }
     assert!(LockKey::new("k:fencelock:next").is_ok());
 }

@@ -1,6 +1,7 @@
 //! Waiting for a lock: when the next attempt is sent, what ends the wait, and that every waiter is
 //! served.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::*;
@@ -33,10 +34,7 @@ fn gaps(backend: &Scripted) -> Vec<Duration> {
 
 async fn timed_out(backend: &Scripted, policy: RetryPolicy) -> Duration {
     let (answer, took) = timed(lock(backend).with_retry(policy).acquire()).await;
-    assert!(
-        matches!(answer, Err(LockError::TimedOut { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::TimedOut { .. }));
     took
 }
 
@@ -396,7 +394,7 @@ async fn wakeups_do_not_shorten_the_delay_while_the_store_fails() {
     };
     let policy = RetryPolicy::every(100 * MS).give_up_after(SECOND);
     let error = Locks::new(odd).lock("k").with_retry(policy).acquire().await;
-    assert!(matches!(error, Err(LockError::Backend { .. })), "{error:?}");
+    assert_matches!(error, Err(LockError::Backend { .. }));
     let attempts = backend.calls_of(Op::Acquire).len();
     assert!((8..=13).contains(&attempts), "{attempts}");
 }
@@ -415,14 +413,12 @@ async fn the_last_answer_is_the_error() {
     down(&backend, refused());
     let (answer, took) = timed(waiting(&backend).acquire()).await;
     let error = answer.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            LockError::Backend {
-                transient: true,
-                ..
-            }
-        ),
+    assert_matches!(
+        error,
+        LockError::Backend {
+            transient: true,
+            ..
+        },
         "refused is not busy: {error:?}"
     );
     assert!(is_about(took, SECOND), "{took:?}");
@@ -430,10 +426,7 @@ async fn the_last_answer_is_the_error() {
     let backend = Scripted::honest();
     down(&backend, cut());
     let (answer, took) = timed(waiting(&backend).acquire()).await;
-    assert!(
-        matches!(answer, Err(LockError::Unknown { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::Unknown { .. }));
     assert!(is_about(took, SECOND), "{took:?}");
 
     let backend = Scripted::honest();
@@ -444,7 +437,7 @@ async fn the_last_answer_is_the_error() {
     down(&backend, refused());
     backend.wake("k");
     let error = waiter.await.unwrap().unwrap_err();
-    assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
+    assert_matches!(error, LockError::Backend { .. });
 
     let backend = Scripted::honest();
     busy(&backend);
@@ -454,7 +447,7 @@ async fn the_last_answer_is_the_error() {
     sleep(100 * MS).await;
     backend.on(Op::Acquire).clear();
     let error = waiter.await.unwrap().unwrap_err();
-    assert!(matches!(error, LockError::TimedOut { .. }), "{error:?}");
+    assert_matches!(error, LockError::TimedOut { .. });
 }
 
 #[tokio::test(start_paused = true)]
@@ -476,10 +469,7 @@ async fn a_store_that_hangs_ends_the_wait_by_the_operation_timeout() {
     let backend = Scripted::honest();
     backend.on(Op::Acquire).always(Effect::HangBefore);
     let (answer, took) = timed(lock(&backend).with_wait(300 * MS).acquire()).await;
-    assert!(
-        matches!(answer, Err(LockError::Unknown { .. })),
-        "{answer:?}"
-    );
+    assert_matches!(answer, Err(LockError::Unknown { .. }));
     assert!(is_about(took, OP), "{took:?}");
 }
 
@@ -538,7 +528,7 @@ async fn a_thousand_waiters_time_out_in_time() {
         .collect();
     for waiter in waiters {
         let (answer, took) = waiter.await.unwrap();
-        assert!(matches!(answer, Err(LockError::TimedOut { .. })));
+        assert_matches!(answer, Err(LockError::TimedOut { .. }));
         assert!(is_about(took, 500 * MS), "{took:?}");
     }
     assert_eq!(backend.subscriptions(), 0);

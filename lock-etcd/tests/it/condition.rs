@@ -1,5 +1,6 @@
 //! Writes of the application that depend on a lock. etcdctl is the application's client.
 
+use std::assert_matches;
 use std::io::Write as _;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -45,7 +46,7 @@ fn condition_of(backend: &EtcdBackend, guard: &LockGuard) -> WriteCondition {
 
 #[track_caller]
 fn assert_unsupported(error: &LockError) {
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unsupported { .. });
 }
 
 #[tokio::test]
@@ -200,7 +201,7 @@ async fn the_guard_of_another_backend_cannot_write() {
     let other_store = Locks::new(Scripted::honest());
     let guard = other_store.lock("foreign").acquire().await.unwrap();
     let error = backend.write_condition(guard.loss()).unwrap_err();
-    assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+    assert_matches!(error, LockError::Invalid { .. });
 
     let other_folder = locks(&format!("{}/other-condition/", SHARED.url())).await;
     let guard = other_folder.lock("foreign").acquire().await.unwrap();

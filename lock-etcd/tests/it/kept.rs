@@ -1,5 +1,6 @@
 //! Kept locks and the notes of jobs end on time, although a new leader restarts their leases.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ async fn elect_new_leader(server: &mut EtcdServer) -> Locks {
 
 async fn assert_busy(locks: &Locks, name: &str) {
     let error = locks.lock(name).try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Busy { .. }), "{error}");
+    assert_matches!(error, LockError::Busy { .. });
 }
 
 #[tokio::test]

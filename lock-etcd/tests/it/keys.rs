@@ -1,5 +1,7 @@
 //! The keys and values in etcd, and lists of locks.
 
+use std::assert_matches;
+
 use lock_core::backend::UNLIMITED;
 use lock_core::{AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, Owner};
 
@@ -74,7 +76,7 @@ async fn a_lock_with_the_name_of_a_folder_is_busy_and_force_leaves_the_folder_al
         .try_acquire(AcquireRequest::new(&key, &owner(), LASTING))
         .await;
     let forced = outer.force_release(&key).await;
-    assert!(matches!(attempt, Ok(Attempt::Busy(_))), "{attempt:?}");
+    assert_matches!(attempt, Ok(Attempt::Busy(_)));
     assert!(
         forced
             .unwrap_err()

@@ -1,5 +1,6 @@
 //! Reboots, and a wall clock that is set. A test moves the times in the file the other way.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{Attempt, LockBackend as _, Locks};
@@ -28,7 +29,7 @@ async fn a_wall_clock_that_is_set_forward_gives_no_second_holder() {
     let folder = Folder::new();
     let client = keep_for_22_hours(&folder).await;
     change_header(&folder.file("k"), |it| it[WALL] -= 48 * HOUR_NANOS);
-    assert!(matches!(attempt(&client, "k").await, Ok(Attempt::Busy(_))));
+    assert_matches!(attempt(&client, "k").await, Ok(Attempt::Busy(_)));
     assert_eq!(hours_left(&client).await, 22);
 }
 

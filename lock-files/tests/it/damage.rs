@@ -1,5 +1,6 @@
 //! Files that are torn, lost, locked, or no locks at all.
 
+use std::assert_matches;
 use std::fs::{self, File};
 use std::os::unix::fs::symlink;
 use std::path::Path;
@@ -33,10 +34,7 @@ async fn a_torn_file_is_busy_until_its_longest_entry_would_have_ended() {
     assert!(busy.holder.label.unwrap().contains("damaged"));
     assert!((5 * MINUTE..=before.remaining.unwrap()).contains(&busy.holder.remaining.unwrap()));
     let renewal = [RenewRequest::new(&key, &readers[0], MINUTE, Renew::AtLeast)];
-    assert!(matches!(
-        client.renew(&renewal).await[0],
-        Ok(Ownership::Taken)
-    ));
+    assert_matches!(client.renew(&renewal).await[0], Ok(Ownership::Taken));
     let forced = client.force_release(&key).await.unwrap().unwrap();
     assert!(forced.fencing > before.fencing);
     take(&client, "k", MINUTE).await;
@@ -125,7 +123,7 @@ async fn a_process_that_is_stopped_inside_the_file_lock_blocks_only_that_key() {
     let answers = client.renew(&renewals).await;
     let error = answers[0].as_ref().unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
-    assert!(matches!(answers[1], Ok(Ownership::Held)));
+    assert_matches!(answers[1], Ok(Ownership::Held));
     stopped.unlock().unwrap();
     let released = client.release(&keys[0], &one).await;
     assert_eq!(released.unwrap(), Ownership::Held);

@@ -1,5 +1,6 @@
 //! Locks under a quota of Leases, a Role for one Lease, and API priority and fairness.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -145,8 +146,5 @@ async fn a_refused_write_of_the_applications_client_is_unknown() {
     };
     let locks = patient(KubernetesBackend::new("shop", (), serve).unwrap());
     let error = locks.lock("k").try_acquire().await.unwrap_err();
-    assert!(
-        matches!(error, lock_core::LockError::Unknown { .. }),
-        "{error}"
-    );
+    assert_matches!(error, lock_core::LockError::Unknown { .. });
 }

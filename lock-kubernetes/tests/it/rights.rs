@@ -1,5 +1,6 @@
 //! The Role of the guide is enough, and a missing permission or namespace is named.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use lock_core::backend::force::{Finding, Verdict};
@@ -104,7 +105,7 @@ async fn the_client_of_an_application_names_a_revoked_update_after_one_unknown_o
     locks.run("k", async |_| ()).await.unwrap();
     *client.lock().unwrap() = namespace.kube_as("app");
     let error = locks.lock("k").try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     assert_names_missing_update(&locks).await;
 }
 

@@ -1,6 +1,7 @@
 //! What a `#[locked]` function does: it takes the lock, runs the body, stops the body if the lock
 //! is lost, and releases the lock. In virtual time.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -90,7 +91,7 @@ async fn a_busy_lock_is_an_error_when_the_wait_is_over() {
         .unwrap();
     let start = Moment::now();
     let error = report(&locks, 7, SECOND).await.unwrap_err();
-    assert!(matches!(error, LockError::TimedOut { .. }), "{error:?}");
+    assert_matches!(error, LockError::TimedOut { .. });
     assert_eq!(error.holder().unwrap().label.as_deref(), Some("other"));
     assert!((90 * SECOND..90 * SECOND + SLACK).contains(&start.elapsed()));
 }
@@ -116,16 +117,10 @@ async fn on_busy_skip_skips_the_call() {
 
     // An unknown outcome or a shutdown does not mean that the lock is busy.
     backend.partition();
-    assert!(matches!(
-        skipped(&locks, 7).await,
-        Err(LockError::Unknown { .. })
-    ));
+    assert_matches!(skipped(&locks, 7).await, Err(LockError::Unknown { .. }));
     let closed = memory().1;
     closed.shutdown().await;
-    assert!(matches!(
-        skipped(&closed, 7).await,
-        Err(LockError::Closed { .. })
-    ));
+    assert_matches!(skipped(&closed, 7).await, Err(LockError::Closed { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -248,7 +243,7 @@ async fn a_function_with_several_keys_holds_all_locks_or_none() {
         backend.steal("account:7", "thief", 60 * SECOND).unwrap();
     };
     let (lost, ()) = tokio::join!(transfer(&locks, 7, 3), evicting);
-    assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
+    assert_matches!(lost, Err(LockError::Lost { .. }));
     assert_eq!(backend.len(), 1, "the other lock is released");
 }
 
@@ -311,10 +306,7 @@ async fn a_body_that_ends_after_the_deadline_is_an_error() {
 
     let (_, locks) = memory();
     assert_eq!(job(&locks, false).await.unwrap(), "done");
-    assert!(matches!(
-        job(&locks, true).await,
-        Err(LockError::Lost { .. })
-    ));
+    assert_matches!(job(&locks, true).await, Err(LockError::Lost { .. }));
 }
 
 #[tokio::test(start_paused = true)]
@@ -323,7 +315,7 @@ async fn without_renewal_the_body_ends_with_the_ttl() {
     without_renewal(&locks, SECOND / 2).await.unwrap();
     let start = Moment::now();
     let lost = without_renewal(&locks, 60 * SECOND).await.unwrap_err();
-    assert!(matches!(lost, LockError::Lost { .. }), "{lost:?}");
+    assert_matches!(lost, LockError::Lost { .. });
     assert!(start.elapsed() < SECOND + SLACK);
 }
 
@@ -399,14 +391,11 @@ async fn an_invalid_key_is_an_error() {
     }
 
     let (_, locks) = memory();
-    assert!(matches!(
-        named(&locks, "").await,
-        Err(LockError::Invalid { .. })
-    ));
-    assert!(matches!(
+    assert_matches!(named(&locks, "").await, Err(LockError::Invalid { .. }));
+    assert_matches!(
         named(&locks, &"x".repeat(600)).await,
         Err(LockError::Invalid { .. })
-    ));
+    );
     named(&locks, "x").await.unwrap();
 }
 

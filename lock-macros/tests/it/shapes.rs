@@ -8,6 +8,7 @@
     reason = "a test"
 )]
 
+use std::assert_matches;
 use std::error::Error;
 use std::fmt::Display;
 use std::future::Future;
@@ -453,11 +454,8 @@ async fn not_send(locks: &Locks) -> Result<Rc<u8>, LockError> {
 async fn errors_convert_and_results_coerce_as_in_an_async_fn() {
     let locks = locks();
     assert_eq!(own_error(&locks, "5").await.unwrap(), 5);
-    assert!(matches!(own_error(&locks, "x").await, Err(Failure::Number)));
-    assert!(matches!(
-        own_error(&locks, "-1").await,
-        Err(Failure::Number)
-    ));
+    assert_matches!(own_error(&locks, "x").await, Err(Failure::Number));
+    assert_matches!(own_error(&locks, "-1").await, Err(Failure::Number));
     assert_eq!(coerced(&locks, 0).await.unwrap().to_string(), "none");
     assert_eq!(coerced(&locks, 1).await.err().unwrap().to_string(), "one");
     assert_eq!(coerced(&locks, 7).await.unwrap().to_string(), "7");
@@ -480,10 +478,7 @@ async fn errors_convert_and_results_coerce_as_in_an_async_fn() {
     );
     let _held = locks.lock("own").acquire().await.unwrap();
     let busy = own_error(&locks.clone().with_wait(std::time::Duration::ZERO), "5").await;
-    assert!(
-        matches!(busy, Err(Failure::Lock(LockError::TimedOut { .. }))),
-        "{busy:?}"
-    );
+    assert_matches!(busy, Err(Failure::Lock(LockError::TimedOut { .. })));
 }
 
 // With another name for the crate.

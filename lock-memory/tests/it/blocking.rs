@@ -1,6 +1,7 @@
 //! Blocking locks. These tests run in real time, so ttls are long enough for a busy machine.
 #![allow(clippy::disallowed_methods, reason = "a test")]
 
+use std::assert_matches;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
@@ -75,10 +76,7 @@ fn a_thread_acquires_extends_and_releases_a_lock() {
 
     guard.release().unwrap();
     assert!(backend.is_empty());
-    assert!(matches!(
-        locks.lock("").acquire(),
-        Err(LockError::Invalid { .. })
-    ));
+    assert_matches!(locks.lock("").acquire(), Err(LockError::Invalid { .. }));
 }
 
 #[test]
@@ -126,8 +124,8 @@ fn a_loss_is_reported() {
     backend.steal("a", "thief", PATIENCE).unwrap();
     assert_eq!(guard.lost_within(PATIENCE), Some(LossReason::Taken));
     assert!(!guard.is_held() && !loss.is_held());
-    assert!(matches!(guard.check(), Err(LockError::Lost { .. })));
-    assert!(matches!(guard.extend(SECOND), Err(LockError::Lost { .. })));
+    assert_matches!(guard.check(), Err(LockError::Lost { .. }));
+    assert_matches!(guard.extend(SECOND), Err(LockError::Lost { .. }));
     drop(guard);
     assert_eq!(backend.len(), 1, "the other owner's lock is not released");
     assert!(backend.evict("a"));
@@ -137,7 +135,7 @@ fn a_loss_is_reported() {
         backend.steal("a", "thief", PATIENCE).unwrap();
         Ok::<_, LockError>("done")
     });
-    assert!(matches!(late, Err(LockError::Lost { .. })), "{late:?}");
+    assert_matches!(late, Err(LockError::Lost { .. }));
 }
 
 #[test]
@@ -207,7 +205,7 @@ fn a_guard_can_be_left_to_expire_or_become_a_ticket() {
     let ticket = guard.into_ticket().unwrap();
     let resumed = other.resume(&ticket).unwrap();
     assert!(resumed.is_held() && resumed.fencing_token() > token);
-    assert!(matches!(locks.resume(&ticket), Err(LockError::Lost { .. })));
+    assert_matches!(locks.resume(&ticket), Err(LockError::Lost { .. }));
 
     let guard = renewed_often(locks.lock("c")).acquire().unwrap();
     backend.steal("c", "thief", PATIENCE).unwrap();
@@ -222,11 +220,11 @@ fn every_call_ends_if_the_store_does_not_answer() {
     let guard = locks.lock("a").acquire().unwrap();
     backend.partition();
     let start = Instant::now();
-    assert!(matches!(
+    assert_matches!(
         locks.lock("b").try_acquire(),
         Err(LockError::Unknown { .. })
-    ));
-    assert!(matches!(guard.release(), Err(LockError::Unknown { .. })));
+    );
+    assert_matches!(guard.release(), Err(LockError::Unknown { .. }));
     assert!(start.elapsed() < PATIENCE / 2);
     // Waits for two releases in the background, for at most 5 s.
     let start = Instant::now();
@@ -240,10 +238,7 @@ fn after_a_shutdown_calls_are_refused() {
     let guard = locks.lock("a").acquire().unwrap();
     assert!(locks.shutdown());
     assert_eq!(guard.lost_within(PATIENCE), Some(LossReason::ShutDown));
-    assert!(matches!(
-        locks.lock("a").acquire(),
-        Err(LockError::Closed { .. })
-    ));
+    assert_matches!(locks.lock("a").acquire(), Err(LockError::Closed { .. }));
     assert!(backend.is_empty());
 }
 
@@ -427,10 +422,7 @@ fn a_call_on_the_locks_own_thread_is_refused_because_it_would_wait_for_itself() 
     *slot.lock().unwrap() = Some(locks.clone());
     let guard = locks.lock("a").acquire().unwrap();
     let refused = results.recv_timeout(PATIENCE).unwrap();
-    assert!(
-        matches!(refused, Err(LockError::Invalid { .. })),
-        "{refused:?}"
-    );
+    assert_matches!(refused, Err(LockError::Invalid { .. }));
     guard.release().unwrap();
 }
 
@@ -520,7 +512,7 @@ fn closures_run_under_the_lock_and_their_try_forms_do_not_wait() {
 
     let _guard = other.lock("k").acquire().unwrap();
     let refused = locks.try_run("k", |_| panic!("has run"));
-    assert!(matches!(refused, Err(LockError::Busy { .. })));
+    assert_matches!(refused, Err(LockError::Busy { .. }));
     let refused = locks.try_with("k", blocking::LockGuard::check);
-    assert!(matches!(refused, Err(LockError::Busy { .. })));
+    assert_matches!(refused, Err(LockError::Busy { .. }));
 }

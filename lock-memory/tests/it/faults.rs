@@ -1,5 +1,6 @@
 //! Faults that a test injects: errors, lost replies, partitions. In virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{
@@ -49,10 +50,7 @@ async fn a_request_with_a_lost_reply_is_applied_and_has_an_unknown_outcome() {
     let request = AcquireRequest::new(&key, &owner, SECOND);
     backend.lose_next_reply();
     unknown(backend.try_acquire(request).await.unwrap_err());
-    assert!(matches!(
-        backend.try_acquire(request).await,
-        Ok(Attempt::Granted(_))
-    ));
+    assert_matches!(backend.try_acquire(request).await, Ok(Attempt::Granted(_)));
 
     backend.lose_next_reply();
     let renewal = RenewRequest::new(&key, &owner, 60 * SECOND, Renew::AtLeast);
@@ -80,7 +78,7 @@ async fn a_grant_with_a_lost_reply_is_released_and_the_waiter_tries_again() {
     guard.release().await.unwrap();
     backend.lose_next_reply();
     let error = locks.lock("k").try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     sleep(10 * SECOND).await;
     assert!(
         backend.is_empty(),
@@ -118,10 +116,10 @@ async fn during_a_partition_a_lock_is_lost_at_its_deadline_and_calls_end_with_th
 
     let start = Moment::now();
     let error = locks.lock("other").status().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     assert!(start.elapsed() <= 2 * SECOND + SLACK);
     let error = locks.lock("other").try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     sleep(60 * SECOND).await;
     assert!(backend.is_empty());
     backend.heal();
@@ -142,13 +140,13 @@ async fn another_client_gets_the_lock_after_the_deadline_of_a_disconnected_holde
     let next = next.unwrap();
     assert!(next.fencing_token() > guard.fencing_token());
     backend.heal();
-    assert!(matches!(
+    assert_matches!(
         guard.release().await,
         Err(LockError::Lost {
             reason: LossReason::Taken,
             ..
         })
-    ));
+    );
     assert!(next.is_held());
 }
 
@@ -237,7 +235,7 @@ async fn fail_until_healed_affects_all_requests_of_one_client() {
     backend.fail_until_healed(refused());
     for _ in 0..3 {
         let error = locks.lock("other").try_acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Backend { .. }), "{error}");
+        assert_matches!(error, LockError::Backend { .. });
     }
     assert!(there.lock("other").try_acquire().await.is_ok());
     assert!(guard.release().await.is_err());

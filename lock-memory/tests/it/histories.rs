@@ -1,5 +1,6 @@
 //! Many tasks record when they hold a lock. No two intervals overlap, and fencing tokens grow.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fastrand::Rng;
@@ -142,8 +143,6 @@ async fn an_eviction_is_reported_as_an_overlap() {
         backend.evict("k");
     }
     let found = history.check();
-    assert!(matches!(
-        &found[..],
-        [Violation::Overlap { earlier, later }] if earlier.who == "evicted" && later.who == "next"
-    ));
+    assert_matches!(&found[..],
+        [Violation::Overlap { earlier, later }] if earlier.who == "evicted" && later.who == "next");
 }

@@ -1,5 +1,6 @@
 //! What `evict`, `expire` and `steal` do to holders, waiters and fencing tokens. In virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{Fence, LockError, LockGuard, Locks, LossReason, Moment};
@@ -52,7 +53,7 @@ async fn every_loss_is_reported_within_a_third_of_the_ttl() {
         assert_eq!(guard.lost().await, reason, "also when asked again");
         sleep(100 * SECOND).await;
         let released = guard.release().await;
-        assert!(matches!(released, Err(LockError::Lost { reason: found, .. }) if found == reason));
+        assert_matches!(released, Err(LockError::Lost { reason: found, .. }) if found == reason);
         assert_eq!(
             backend.len(),
             left,

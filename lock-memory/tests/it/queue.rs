@@ -1,5 +1,6 @@
 //! Waiters are served in FIFO order, also if some of them are late, dead or gone. In virtual time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{
@@ -132,7 +133,7 @@ async fn a_single_attempt_comes_after_the_waiters_and_gets_no_place() {
     }
     waiter.leave().await;
     let answer = store.try_acquire(single).await.unwrap();
-    assert!(matches!(answer, Attempt::Granted(_)));
+    assert_matches!(answer, Attempt::Granted(_));
 }
 
 #[tokio::test(start_paused = true)]

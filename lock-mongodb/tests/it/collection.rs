@@ -1,5 +1,7 @@
 //! The collection: its creation, its documents, its cleanup, and the layouts that are rejected.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::backend::force::Verdict;
 use lock_core::{BackendErrorKind, ForceRelease as _, LockKey, Locks};
@@ -36,8 +38,8 @@ async fn a_missing_collection_is_named_and_the_same_client_works_after_its_creat
         "{error}"
     );
     // Jobs and candidates wait for a migration only if they know this cause.
-    assert!(matches!(error, lock_core::LockError::Backend { source, .. }
-        if source.known_cause() == Some(lock_core::backend::BackendErrorCause::MissingTable)));
+    assert_matches!(error, lock_core::LockError::Backend { source, .. }
+        if source.known_cause() == Some(lock_core::backend::BackendErrorCause::MissingTable));
 
     let backend = MongodbBackend::connect(&url).await.unwrap();
     for _ in 0..2 {

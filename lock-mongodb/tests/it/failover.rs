@@ -1,5 +1,7 @@
 //! Members that cannot grant a lock: a primary without its majority, and a secondary.
 
+use std::assert_matches;
+
 use lock_core::{LockError, Locks};
 use lock_mongodb::MongodbBackend;
 use tokio::task::block_in_place;
@@ -44,7 +46,7 @@ async fn a_secondary_is_refused_and_the_error_says_what_to_do() {
     let lazy = Locks::new(MongodbBackend::builder(&url).connect_lazy().unwrap());
     let lock = lazy.lock("k").with_op_timeout(20 * SECOND);
     let error = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
+    assert_matches!(error, LockError::Backend { .. });
     assert!(error.is_retryable(), "it may be elected: {error}");
     assert!(
         error.to_string().contains("without directConnection"),

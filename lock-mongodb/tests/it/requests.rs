@@ -1,5 +1,7 @@
 //! What the backend sends, and what it does if the server rejects a part of that.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::{
     AcquireRequest, Attempt, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError,
@@ -107,7 +109,7 @@ async fn a_failed_write_concern_is_unknown_and_waiters_poll_without_a_change_str
         doc! { "writeConcernError": { "code": 64, "errmsg": "timed out" } },
     );
     let error = failing.lock("unknown").try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unknown { .. });
     assert!(error.to_string().contains("majority"), "{error}");
     let is_free = async || other.lock("unknown").status().await.unwrap().is_none();
     eventually("the entry of the attempt is released", is_free).await;

@@ -1,5 +1,6 @@
 //! The check of a lock in a transaction of a client that knows only the statement.
 
+use std::assert_matches;
 use std::io::{BufRead as _, BufReader, Write as _, read_to_string};
 use std::process::{Child, Command, Stdio};
 
@@ -162,10 +163,7 @@ async fn readers_pass_and_a_semaphore_or_a_forced_lock_fails_in_any_sql_mode() {
         assert_fails(check(&guard), LOST);
     }
     let statement = backend.check_statement(permit.loss()).unwrap();
-    assert!(matches!(
-        statement.verdict("1"),
-        Err(LockError::Invalid { .. })
-    ));
+    assert_matches!(statement.verdict("1"), Err(LockError::Invalid { .. }));
 }
 
 /// A client that discards the rows of a result may also discard an error among them.

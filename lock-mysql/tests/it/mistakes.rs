@@ -1,5 +1,7 @@
 //! The errors of a call after the ordinary mistakes and outages.
 
+use std::assert_matches;
+
 use lock_core::backend::BackendErrorCause;
 use lock_core::{LockError, Locks};
 use lock_mysql::MysqlBackend;
@@ -28,8 +30,8 @@ async fn each_error_names_its_cause_and_is_retryable_only_if_a_retry_can_help() 
     assert_call_fails(wrong_database, "the database is missing", false).await;
     let error = assert_call_fails(right.clone(), "table of the locks does not exist", false).await;
     // Jobs and candidates wait for a migration only if they know this cause.
-    assert!(matches!(error, LockError::Backend { source, .. }
-        if source.known_cause() == Some(BackendErrorCause::MissingTable)));
+    assert_matches!(error, LockError::Backend { source, .. }
+        if source.known_cause() == Some(BackendErrorCause::MissingTable));
 
     server.sql(&format!("USE shop; {}", MysqlBackend::TABLE));
     // InnoDB returns this code if its disk is full.

@@ -1,5 +1,6 @@
 //! The client of an application, on a bucket in memory and in virtual time.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -174,7 +175,7 @@ async fn a_write_that_is_always_reset_is_unknown_after_four_copies() {
     link.copies.lock().unwrap().clear();
     *link.resets.lock().unwrap() = usize::MAX;
     let error = lock.try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     let mut copies = link.copies.lock().unwrap();
     // Reads have no text.
     copies.remove("");

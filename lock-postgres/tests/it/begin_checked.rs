@@ -1,5 +1,7 @@
 //! Transactions that begin with a check of their lock, and locks that such a transaction blocks.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::{
     AcquireRequest, BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks,
@@ -30,10 +32,7 @@ async fn a_lost_lock_is_lost_and_leaves_no_transaction_open() {
             .await
             .err()
             .unwrap();
-        assert!(
-            matches!(error, LockError::Lost { reason, .. } if reason == expected),
-            "{error}"
-        );
+        assert_matches!(error, LockError::Lost { reason, .. } if reason == expected);
         let open = "SELECT count(*) FROM pg_stat_activity WHERE state LIKE 'idle in%'";
         until(&server, open, "0").await;
         attempt(&backend, guard.key(), &owner()).await.unwrap();
@@ -57,7 +56,7 @@ async fn a_term_passes_the_check_until_it_ends() {
         .await
         .err()
         .unwrap();
-    assert!(matches!(error, LockError::Lost { .. }), "{error}");
+    assert_matches!(error, LockError::Lost { .. });
 }
 
 #[tokio::test]
@@ -80,7 +79,7 @@ async fn the_transaction_of_a_reader_keeps_writers_out_and_a_semaphore_is_refuse
         .await
         .err()
         .unwrap();
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+    assert_matches!(error, LockError::Unsupported { .. });
 }
 
 #[tokio::test]
@@ -268,5 +267,5 @@ async fn any_client_runs_the_statement_in_the_schema_of_the_locks_with_its_idle_
     assert!(message.contains("the lock is lost: k"), "{message}");
     let serializable = LockCheck::from(&next).with_isolation(IsolationLevel::Serializable);
     let error = backend.check_statement(serializable).unwrap_err();
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+    assert_matches!(error, LockError::Unsupported { .. });
 }

@@ -1,5 +1,7 @@
 //! The check of a lock in a transaction of the application.
 
+use std::assert_matches;
+
 use lock_core::{AcquireRequest, Attempt, ForceRelease as _, LockBackend as _, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::error::SqlState;
@@ -26,14 +28,11 @@ async fn the_next_holder_waits_for_a_transaction_that_has_checked_the_lock() {
 
     // Renewals and releases go on meanwhile.
     let renewed = renew(&backend, &[&key], &me).await;
-    assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+    assert_matches!(renewed[..], [Ok(Ownership::Held)], "{renewed:?}");
     assert_eq!(backend.release(&key, &me).await.unwrap(), Ownership::Held);
     for _ in 0..3 {
         let answer = attempt(&backend, &key, &next).await.unwrap();
-        assert!(
-            matches!(&answer, Attempt::Busy(busy) if busy.recheck.is_some()),
-            "{answer:?}"
-        );
+        assert_matches!(&answer, Attempt::Busy(busy) if busy.recheck.is_some());
     }
     // A lock with another key does not wait.
     take(&backend, &self::key("other"), &me).await;
@@ -95,7 +94,7 @@ async fn neither_a_hand_over_nor_force_makes_a_new_holder_during_the_transaction
     assert!(!error.may_have_been_applied(), "{error}");
     assert!(backend.force_release(&key).await.unwrap().is_some());
     let answer = attempt(&backend, &key, &next).await.unwrap();
-    assert!(matches!(answer, Attempt::Busy(_)));
+    assert_matches!(answer, Attempt::Busy(_));
     transaction.commit().await.unwrap();
     assert!(take(&backend, &key, &next).await.get() > token);
 }
@@ -118,10 +117,7 @@ async fn a_snapshot_from_before_the_next_grant_does_not_pass_the_check() {
         // The statement for batches grants a limit of 1, and the general one all others.
         let next = owner();
         let next = AcquireRequest::new(&key, &next, TTL).with_at_most(at_most);
-        assert!(matches!(
-            backend.try_acquire(next).await,
-            Ok(Attempt::Granted(_))
-        ));
+        assert_matches!(backend.try_acquire(next).await, Ok(Attempt::Granted(_)));
         let error = check(&transaction, name, token).await.unwrap_err();
         assert_eq!(error.code(), Some(&SqlState::T_R_SERIALIZATION_FAILURE));
     }

@@ -1,5 +1,6 @@
 //! Databases with other settings, and other users of the table.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,10 +69,7 @@ async fn a_row_that_is_locked_fails_no_other_renewal() {
     assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
     transaction.commit().await.unwrap();
     let answers = renew(&backend, &[&locked, &free], &me).await;
-    assert!(matches!(
-        answers[..],
-        [Ok(Ownership::Held), Ok(Ownership::Held)]
-    ));
+    assert_matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Held)]);
 }
 
 /// As while another client of the lock commits on a busy machine.
@@ -118,7 +116,7 @@ fn a_quorum_refuses_two_databases_of_one_server() {
     };
     assert!(quorum(["1/shop", "2/shop", "3/shop"]).is_ok());
     let refused = quorum(["1/shop", "2/shop", "1/other"]);
-    assert!(matches!(refused, Err(LockError::Invalid { .. })));
+    assert_matches!(refused, Err(LockError::Invalid { .. }));
 }
 
 #[test]

@@ -1,5 +1,7 @@
 //! Which commits wait for the disk and for a standby.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::backend::UNLIMITED;
 use lock_core::backend::force::ForceCondition;
@@ -127,7 +129,7 @@ async fn each_grant_and_renewal_raises_synchronous_commit_from_off_and_never_low
         let [k, shared, queued] = ["k", "shared", "queued"].map(key);
         let grant = async |request| {
             let attempt = backend.try_acquire(request).await.unwrap();
-            assert!(matches!(attempt, Attempt::Granted(_)), "{attempt:?}");
+            assert_matches!(attempt, Attempt::Granted(_));
         };
         take(&backend, &k, &me).await;
         backend.release(&k, &me).await.unwrap();

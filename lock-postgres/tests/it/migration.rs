@@ -1,5 +1,7 @@
 //! The table with and without the columns for shared locks and the queue.
 
+use std::assert_matches;
+
 use lock_core::{ForceRelease as _, LockBackend as _, LockError, Ownership};
 use lock_postgres::PostgresBackend;
 use tokio::runtime::Handle;
@@ -18,7 +20,7 @@ async fn a_running_process_gets_shared_locks_with_the_migration_and_keeps_its_lo
     take(&backend, &held, &me).await;
     for several in [lock(&backend).shared(), lock(&backend).permits(2)] {
         let error = several.acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+        assert_matches!(error, LockError::Unsupported { .. });
         assert_says(&error, "MIGRATION");
     }
     for _ in 0..2 {
@@ -29,7 +31,7 @@ async fn a_running_process_gets_shared_locks_with_the_migration_and_keeps_its_lo
             reader.acquire().await.unwrap(),
         );
         let renewed = renew(&backend, &[&held], &me).await;
-        assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+        assert_matches!(renewed[..], [Ok(Ownership::Held)], "{renewed:?}");
     }
 }
 

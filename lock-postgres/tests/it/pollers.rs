@@ -1,5 +1,6 @@
 //! Waiters behind a pooler, which get no wake-ups and poll from their places in the queue.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -174,10 +175,7 @@ async fn a_wait_that_times_out_or_is_dropped_leaves_the_lock_free() {
         let guard = lock(&scene.direct).acquire().await.unwrap();
         if times_out {
             let error = waiter.clone().with_wait(SECOND / 2).acquire().await;
-            assert!(
-                matches!(error, Err(LockError::TimedOut { .. })),
-                "{error:?}"
-            );
+            assert_matches!(error, Err(LockError::TimedOut { .. }));
         } else {
             tokio::select! {
                 _ = waiter.acquire() => panic!("the wait has ended"),

@@ -1,5 +1,7 @@
 //! The queue of waiters, and clients that cannot use it.
 
+use std::assert_matches;
+
 use futures_util::FutureExt as _;
 use lock_core::backend::UNLIMITED;
 use lock_core::{AcquireRequest, Attempt, LockBackend as _, LockKey, Moment, Place, Wakeup};
@@ -70,7 +72,7 @@ async fn the_turns_of_a_long_queue_rarely_send_a_message_to_all() {
         holder = owner();
         let request = AcquireRequest::new(&k, &holder, TTL).with_place(Some(&place));
         let answer = process.try_acquire(request).await.unwrap();
-        assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+        assert_matches!(answer, Attempt::Granted(_));
         heard_by_all += u128::from(watcher.notified().now_or_never().is_some());
     }
     let quarters = start.elapsed().as_millis() / 250 + 1;
@@ -92,7 +94,7 @@ async fn a_client_without_wakeups_gets_no_place_and_does_not_wait_for_the_queue(
     backend.release(&k, &me).await.unwrap();
     busy(&backend, request).await;
     let granted = deaf.try_acquire(request).await.unwrap();
-    assert!(matches!(granted, Attempt::Granted(_)));
+    assert_matches!(granted, Attempt::Granted(_));
 }
 
 #[tokio::test]

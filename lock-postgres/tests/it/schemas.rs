@@ -1,5 +1,7 @@
 //! Which table the locks are in.
 
+use std::assert_matches;
+
 use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _, Ownership};
 use lock_postgres::PostgresBackend;
 use lock_testkit::server::PostgresServer;
@@ -137,7 +139,7 @@ async fn with_several_tables_a_client_that_names_no_schema_gets_no_lock() {
 
     assert!(backend.inspect(&k).await.unwrap().is_some());
     let renewed = renew(&backend, &[&k], &me).await;
-    assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+    assert_matches!(renewed[..], [Ok(Ownership::Held)], "{renewed:?}");
     assert_eq!(backend.release(&k, &me).await.unwrap(), Ownership::Held);
 
     round_trip(&backend.clone().with_schema("web").unwrap()).await;

@@ -1,5 +1,6 @@
 //! Shared steps of the tests.
 
+use std::assert_matches;
 use std::fmt::Display;
 use std::time::Duration;
 
@@ -84,7 +85,7 @@ pub(crate) async fn round_trip(backend: &PostgresBackend) {
     assert_eq!(busy.holder.label.as_deref(), Some("tester"));
     assert_eq!(busy.holder.id, Some(Owner::id_of(me.expose())));
     let renewed = renew(backend, &[&key], &me).await;
-    assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+    assert_matches!(renewed[..], [Ok(Ownership::Held)], "{renewed:?}");
     assert_eq!(backend.release(&key, &me).await.unwrap(), Ownership::Held);
 }
 

@@ -1,5 +1,7 @@
 //! Damaged records cause no panic.
 
+use std::assert_matches;
+
 use lock_core::LockError;
 use lock_testkit::seeded_mutations;
 
@@ -14,8 +16,9 @@ async fn a_damaged_record_is_read_or_is_a_conflict() {
     for text in seeded_mutations(&valid) {
         sim.put("k", &text);
         let status = sim.process().lock("k").status().await;
-        assert!(
-            matches!(status, Ok(_) | Err(LockError::Conflict { .. })),
+        assert_matches!(
+            status,
+            Ok(_) | Err(LockError::Conflict { .. }),
             "{text:?}: {status:?}"
         );
     }

@@ -1,5 +1,6 @@
 //! The check of a store passes honest ones, and names the rule that a broken one breaks.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_record::CheckError;
@@ -69,7 +70,7 @@ async fn only_the_whole_contract_check_finds_a_clock_that_stands_still() {
     let backend = backend.with_margin(Duration::ZERO);
     backend.check_extended("").await.unwrap();
     let found = backend.check_contract("").await;
-    assert!(matches!(found, Err(CheckError::LaggingClock)), "{found:?}");
+    assert_matches!(found, Err(CheckError::LaggingClock));
 }
 
 #[tokio::test(start_paused = true)]
@@ -90,7 +91,7 @@ async fn a_clock_that_jumps_during_the_check_is_found() {
         sim.state().jump = 60 * SECOND;
     };
     let (found, ()) = tokio::join!(backend.check(""), jump);
-    assert!(matches!(found, Err(CheckError::FastClock)), "{found:?}");
+    assert_matches!(found, Err(CheckError::FastClock));
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,5 +99,5 @@ async fn a_store_that_is_down_is_no_flaw() {
     let sim = Sim::new(USUAL, 1);
     sim.state().is_stopped = true;
     let found = sim.backend(0).check("").await;
-    assert!(matches!(found, Err(CheckError::Store(_))), "{found:?}");
+    assert_matches!(found, Err(CheckError::Store(_)));
 }

@@ -1,5 +1,7 @@
 //! Scheduled jobs that get a new process for each period, as cron starts them.
 
+use std::assert_matches;
+
 use lock_core::{LockError, Locks, Per, Period};
 use lock_record::RecordBackend;
 use tokio::time::sleep;
@@ -47,10 +49,7 @@ async fn a_job_runs_again_if_the_store_loses_its_note() {
 async fn a_job_is_rejected_immediately_without_stamps() {
     let sim = Sim::new(USUAL, 1);
     let (runs, error) = run_daily(|| sim.backend(0).without_stamps()).await;
-    assert!(
-        matches!(error, Some(LockError::Invalid { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, Some(LockError::Invalid { .. }));
     assert!(runs == 0 && error.unwrap().to_string().contains("without_stamps"));
 }
 
@@ -64,9 +63,6 @@ async fn on_a_store_without_a_clock_a_job_fails_after_six_periods() {
         1,
     );
     let (runs, error) = run_daily(|| sim.backend(0)).await;
-    assert!(
-        matches!(error, Some(LockError::Invalid { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, Some(LockError::Invalid { .. }));
     assert!(runs == 6 && error.unwrap().to_string().contains("timestamps"));
 }

@@ -1,5 +1,6 @@
 //! The work for a record grows linearly with its holders.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome};
@@ -31,7 +32,7 @@ async fn cost(holders: u32) -> Duration {
     assert_eq!(holder.others, holders - 1);
     let condition = ForceCondition::new().with_label("web");
     let outcome = backend.force_release_if(&key, &condition).await.unwrap();
-    assert!(matches!(outcome, ForceOutcome::Released(_)));
+    assert_matches!(outcome, ForceOutcome::Released(_));
     cpu_time() - start
 }
 

@@ -1,5 +1,6 @@
 //! The kit finds the faults of a careless store, and names the rule. `check.rs` has further ones.
 
+use std::assert_matches;
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
@@ -156,7 +157,7 @@ async fn a_failed_read_is_no_unknown_outcome() {
         .lock("k")
         .try_acquire()
         .await;
-    assert!(matches!(attempt, Err(lock_core::LockError::Backend { .. })));
+    assert_matches!(attempt, Err(lock_core::LockError::Backend { .. }));
 }
 
 #[tokio::test]
@@ -186,10 +187,7 @@ async fn random_versions_pass_a_restart() {
 #[tokio::test(start_paused = true)]
 async fn a_record_that_expires_with_its_lock_is_found() {
     let found = with("expiry").client().await.check_contract("").await;
-    assert!(
-        matches!(found, Err(CheckError::ExpiresRecords)),
-        "{found:?}"
-    );
+    assert_matches!(found, Err(CheckError::ExpiresRecords));
 }
 
 #[tokio::test]

@@ -1,5 +1,6 @@
 //! A release whose write is rejected, after other writes have replaced the IDs in the record.
 
+use std::assert_matches;
 use std::env::{current_exe, var_os};
 use std::io::stderr;
 use std::process::Command;
@@ -36,7 +37,7 @@ async fn a_record_that_is_set_back_is_a_loss() {
     two_turns(&sim).await;
     let backup = sim.text("k");
     let result = run(&sim, async { sim.put("k", &backup) }).await;
-    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { .. }));
 }
 
 /// The late copy of the first write releases the lock, and so the second write is rejected.
@@ -58,7 +59,7 @@ async fn a_certain_rejection_leaves_an_earlier_write_of_the_same_version_in_doub
 async fn a_store_that_proves_no_rejection_reports_a_loss() {
     let sim = Sim::new(USUAL, 1);
     let result = run(&sim, force_and_two_turns(&sim)).await;
-    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { .. }));
 }
 
 /// The first copy of the write releases the lock, and the response is that of a later copy.
@@ -94,7 +95,7 @@ async fn a_rejection_in_doubt_is_no_loss() {
 async fn a_certain_rejection_is_a_loss() {
     let sim = Sim::new(CERTAIN, 1);
     let result = run(&sim, force_and_two_turns(&sim)).await;
-    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { .. }));
 }
 
 /// A process gives each warning once, so each scenario needs a process of its own.

@@ -1,5 +1,6 @@
 //! The number of requests, and writes that are refused although they were applied.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -90,7 +91,7 @@ async fn a_silent_key_does_not_cost_the_others_their_answers() {
     let backend = sim.backend(0);
     let answers = timeout(999 * MS, backend.renew(&renewals)).await.unwrap();
     assert!(answers[0].as_ref().unwrap_err().may_have_been_applied());
-    assert!(matches!(answers[1], Ok(Ownership::Absent)));
+    assert_matches!(answers[1], Ok(Ownership::Absent));
 }
 
 #[tokio::test(start_paused = true)]
@@ -122,8 +123,9 @@ async fn renewals_that_are_all_answered_just_before_the_timeout_count() {
         sim.state().is_stalled = false;
     });
     let answers = answers.unwrap();
-    assert!(
-        matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Held)]),
+    assert_matches!(
+        answers[..],
+        [Ok(Ownership::Held), Ok(Ownership::Held)],
         "{answers:?}"
     );
 }

@@ -393,6 +393,8 @@ pub(crate) fn after_earlier_copy(
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -430,7 +432,7 @@ mod tests {
     fn one_answer_among_failures_is_kept() {
         let failed = |kind| Err::<i32, _>(Failure::new(kind, ""));
         let replies = unless_all_failed(vec![Ok(1), failed(FailureKind::NotSent)]).unwrap();
-        assert!(matches!(replies[..], [Ok(1), Err(_)]));
+        assert_matches!(replies[..], [Ok(1), Err(_)]);
         let failures = [FailureKind::Disconnected, FailureKind::NotSent].map(failed);
         let first = unless_all_failed(failures.into()).unwrap_err();
         assert_eq!(first.kind(), FailureKind::Disconnected);

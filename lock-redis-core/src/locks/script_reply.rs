@@ -247,6 +247,8 @@ fn refused(command: &str, text: &str) -> BackendError {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     fn text(text: &str) -> Reply {
@@ -294,10 +296,7 @@ mod tests {
         ];
         assert_eq!(seen.collect::<Vec<_>>(), expected);
         let released = ScriptReply::parse_ownerships(&text("released hh"), 2);
-        assert!(matches!(
-            released[..],
-            [Ok(Ownership::Held), Ok(Ownership::Held)]
-        ));
+        assert_matches!(released[..], [Ok(Ownership::Held), Ok(Ownership::Held)]);
         for (reply, count) in [
             (reply, 4),
             // The details of the second are missing.

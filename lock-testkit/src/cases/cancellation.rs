@@ -4,6 +4,7 @@
 //! Each case drops a future at each of its await points in turn. The client's calls are slowed
 //! down, so that there are such points with every store.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::sync::Arc;
 
@@ -257,10 +258,9 @@ pub async fn a_cancelled_hand_over_loses_nothing<F: Fixture>(fixture: F) {
             // the lock is being released.
             match locks.resume(&ticket).await {
                 Ok(guard) => drop(guard),
-                Err(error) => assert!(
-                    matches!(error, LockError::Lost { .. } | LockError::Busy { .. }),
-                    "{error}"
-                ),
+                Err(error) => {
+                    assert_matches!(error, LockError::Lost { .. } | LockError::Busy { .. })
+                }
             }
         }
         keys.comes_free().await;

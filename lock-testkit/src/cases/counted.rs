@@ -3,6 +3,7 @@
 //! [`at_most`](field@lock_core::AcquireRequest::at_most). Only for fixtures that declare
 //! [`Ability::Counted`](crate::Ability::Counted).
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use lock_core::{Attempt, LockBackend, LockKey, Moment, Owner, Ownership};
@@ -73,7 +74,7 @@ pub async fn a_waiter_takes_the_place_of_a_holder_that_died<F: Fixture>(fixture:
     let (client, key) = (fixture.client().await, key(&fixture, "k"));
     let ((dead, living), asked) = ((owner(), owner()), Moment::now());
     let answer = join(&client, &key, &dead, 2, SHORT).await;
-    assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+    assert_matches!(answer, Attempt::Granted(_));
     assert!(joins(&client, &key, &living, 2).await);
     let lock = locks(&fixture).await.lock(key.name()).permits(2);
     let lock = lock.with_retry(eager());

@@ -1,6 +1,7 @@
 //! Errors have the right kind and never print an owner. Tests what
 //! [`LockBackend`] says about errors and about keys that hold no lock.
 
+use std::assert_matches;
 use std::error::Error;
 
 use lock_core::{
@@ -52,7 +53,7 @@ pub async fn calls_on_a_lock_report_a_conflict_at_once<F: Fixture>(fixture: F) {
     ];
     let took = asked.elapsed();
     for error in errors {
-        assert!(matches!(error, LockError::Conflict { .. }), "{error}");
+        assert_matches!(error, LockError::Conflict { .. });
         assert!(!error.is_retryable() && !error.is_busy());
         assert!(error.to_string().contains(key.as_str()), "{error}");
     }

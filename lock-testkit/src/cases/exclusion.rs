@@ -1,5 +1,6 @@
 //! At most one owner at a time. Tests [`try_acquire`](lock_core::LockBackend::try_acquire).
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -44,10 +45,7 @@ pub async fn a_busy_answer_touches_nothing<F: Fixture>(fixture: F) {
     sleep(50 * MILLISECOND).await;
     let before = super::remaining(&b, &key).await;
     for ttl in [MILLISECOND * 10, HOLD, 2 * HOLD] {
-        assert!(matches!(
-            attempt(&b, &key, &owner(), ttl).await,
-            Attempt::Busy(_)
-        ));
+        assert_matches!(attempt(&b, &key, &owner(), ttl).await, Attempt::Busy(_));
     }
     assert!(
         super::remaining(&b, &key).await <= before,
@@ -153,7 +151,7 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
     let others = [locks.clone(), beside(&fixture, &client)].map(|locks| unrenewed(&locks, &key));
     for again in [&lock, &lock.clone()].into_iter().chain(&others) {
         let error = again.try_acquire().await.expect_err("taken twice");
-        assert!(matches!(error, LockError::Busy { .. }), "{error}");
+        assert_matches!(error, LockError::Busy { .. });
     }
     guard.release().await.expect("the release succeeds");
     drop(hold(&lock).await);

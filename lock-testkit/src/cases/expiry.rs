@@ -1,6 +1,7 @@
 //! Every entry expires, and none expires early. Tests what [`LockBackend`] says about the expiry of
 //! an entry.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{
@@ -264,7 +265,7 @@ pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture
         let lock = lock.clone().with_ttl(ttl);
         for answer in [lock.try_acquire().await, lock.acquire().await] {
             let error = answer.expect_err("a ttl out of bounds was granted");
-            assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(!error.is_retryable());
         }
     }
@@ -377,7 +378,7 @@ pub(super) async fn assert_guard_is_stale(guard: LockGuard) {
         !guard.is_held(),
         "the guard does not notice that its lock is lost"
     );
-    assert!(matches!(guard.check(), Err(LockError::Lost { .. })));
+    assert_matches!(guard.check(), Err(LockError::Lost { .. }));
     assert!(guard.renew_for(HOLD).await.is_err());
     let found = guard.release().await;
     assert!(found.is_err(), "the release returned {found:?}");

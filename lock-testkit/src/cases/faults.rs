@@ -1,6 +1,8 @@
 //! Calls that fail, hang, lose their reply, arrive late or arrive twice: an outcome that is not
 //! known is reported as unknown and cleaned up, and no other holder is affected.
 
+use std::assert_matches;
+
 use lock_core::{
     BackendError, LockBackend as _, LockError, LockKey, Locks, LossReason, Moment, Ownership,
     RenewalPolicy,
@@ -31,7 +33,7 @@ fn refusal() -> BackendError {
 pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let is_unknown = |error: LockError| {
-        assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+        assert_matches!(error, LockError::Unknown { .. });
         assert!(error.is_retryable() && !error.is_busy(), "{error}");
     };
     for effect in [Effect::LoseReply(cut()), Effect::HangAfter] {
@@ -92,7 +94,7 @@ pub async fn an_attempt_that_arrives_after_its_release_is_released_again<F: Fixt
         .try_acquire()
         .await
         .expect_err("the attempt gets no response");
-    assert!(matches!(error, LockError::Unknown { .. }), "{error}");
+    assert_matches!(error, LockError::Unknown { .. });
     let released = async || !client.calls_of(Op::Release).is_empty();
     eventually("the attempt is released", released).await;
     client.next_call().await.apply().await;

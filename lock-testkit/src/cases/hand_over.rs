@@ -1,6 +1,8 @@
 //! A hand-over passes a held lock to another owner atomically. Tests
 //! [`try_acquire`](lock_core::LockBackend::try_acquire) with `from`.
 
+use std::assert_matches;
+
 use lock_core::{
     AcquireRequest, Attempt, Holder, LockBackend, LockError, LockKey, Moment, Owner, Ownership,
 };
@@ -28,8 +30,9 @@ pub async fn a_hand_over_replaces_the_owner_once<F: Fixture>(fixture: F) {
     if let (Some(before), Some(after)) = (before.fencing, after.fencing) {
         assert!(after.first() > before.last(), "{after:?} after {before:?}");
     }
-    assert!(
-        matches!(hand_over(&a, &key, &old, &owner()).await, Attempt::Busy(_)),
+    assert_matches!(
+        hand_over(&a, &key, &old, &owner()).await,
+        Attempt::Busy(_),
         "handed over twice"
     );
     assert_eq!(release(&a, &key, &old).await, Ownership::Taken);
@@ -76,7 +79,7 @@ pub async fn a_repeated_hand_over_answers_the_same_grant<F: Fixture>(fixture: F)
     let (client, key, old, new) = (fixture.client().await, key(&fixture, "k"), owner(), owner());
     take(&fixture, &client, &key, &old, HOLD).await;
     let first = hand_over(&client, &key, &old, &new).await;
-    assert!(matches!(first, Attempt::Granted(_)), "{first:?}");
+    assert_matches!(first, Attempt::Granted(_));
     assert_eq!(hand_over(&client, &key, &old, &new).await, first);
 }
 
@@ -93,13 +96,13 @@ pub async fn a_ticket_works_once<F: Fixture>(fixture: F) {
     let guard = b.resume(&ticket).await.expect("the lock is held");
     assert!(guard.fencing_token() > before || before.is_none());
     let error = a.resume(&ticket).await.expect_err("resumed twice");
-    assert!(matches!(error, LockError::Lost { .. }), "{error}");
+    assert_matches!(error, LockError::Lost { .. });
     guard.release().await.expect("the release succeeds");
     let error = b
         .resume(&ticket)
         .await
         .expect_err("a free lock was resumed");
-    assert!(matches!(error, LockError::Lost { .. }), "{error}");
+    assert_matches!(error, LockError::Lost { .. });
     assert!(is_free(&oracle, &key).await);
 }
 

@@ -1,6 +1,7 @@
 //! Capabilities, repeated and dropped calls, inspection, shutdown, and the tasks that are left
 //! behind.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -37,7 +38,7 @@ pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fi
     let request = |ttl| AcquireRequest::new(&key, &owner, ttl).with_tokens(5);
     let grant = a.try_acquire(request(HOLD)).await;
     let grant = grant.expect("an attempt gets a response");
-    assert!(matches!(grant, Attempt::Granted(_)), "{grant:?}");
+    assert_matches!(grant, Attempt::Granted(_));
     let copy = b.try_acquire(request(HOLD * 4 / 5)).await;
     assert_eq!(copy.expect("an attempt gets a response"), grant);
     assert_lasts(&fixture, &a, &key, HOLD, asked).await;
@@ -68,7 +69,7 @@ pub async fn a_repeated_attempt_answers_the_same_grant_and_touches_nothing<F: Fi
     for client in [&a, &b, &a] {
         let request = AcquireRequest::new(&key, &other, HOLD).without_tokens();
         let granted = client.try_acquire(request.without_waiting()).await;
-        assert!(matches!(granted, Ok(Attempt::Granted(_))), "{granted:?}");
+        assert_matches!(granted, Ok(Attempt::Granted(_)));
     }
     assert_eq!(release(&a, &key, &other).await, Ownership::Held);
 }
@@ -184,7 +185,7 @@ pub async fn first_calls_of_many_clients_are_answered<F: Fixture>(fixture: F) {
         calls.spawn(async move { attempt(&client, &key, &owner(), HOLD).await });
     }
     for answer in calls.join_all().await {
-        assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+        assert_matches!(answer, Attempt::Granted(_));
     }
 }
 
@@ -279,7 +280,7 @@ pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(
         locks.lock(free.name()).acquire().await,
     ] {
         let error = answer.expect_err("granted after the shutdown");
-        assert!(matches!(error, LockError::Closed { .. }), "{error}");
+        assert_matches!(error, LockError::Closed { .. });
         assert!(!error.is_retryable());
     }
     assert!(is_free(&oracle, free).await);
@@ -440,7 +441,7 @@ pub async fn locks_work_on_a_runtime_with_one_thread<F: Fixture>(fixture: F) {
         };
         let guard = hold(&renewed(&fixture, &locks, &key).with_ttl(HOLD)).await;
         let busy = unrenewed(&others, &key).with_wait(SHORT).acquire().await;
-        assert!(matches!(busy, Err(LockError::TimedOut { .. })), "{busy:?}");
+        assert_matches!(busy, Err(LockError::TimedOut { .. }));
         assert!(guard.is_held());
         let lock = unrenewed(&others, &key);
         let (next, released) = tokio::join!(lock.acquire(), guard.release());

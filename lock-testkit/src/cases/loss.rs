@@ -1,5 +1,7 @@
 //! A holder that loses its lock learns of it, and does not affect the next holder.
 
+use std::assert_matches;
+
 use lock_core::{BackendError, LockError, LossReason, Moment, Ownership};
 use tokio::time::sleep;
 
@@ -30,15 +32,12 @@ pub async fn a_lock_that_was_taken_over_is_lost_and_left_alone<F: Fixture>(fixtu
     assert_eq!(handle.lost().await, LossReason::Taken);
     assert!(!guard.is_held() && !handle.is_held());
     let lost = guard.check();
-    assert!(
-        matches!(
-            &lost,
-            Err(LockError::Lost {
-                reason: LossReason::Taken,
-                ..
-            })
-        ),
-        "{lost:?}"
+    assert_matches!(
+        &lost,
+        Err(LockError::Lost {
+            reason: LossReason::Taken,
+            ..
+        })
     );
     let renewals = client.calls_of(Op::Renew).len();
     sleep(300 * MILLISECOND).await;

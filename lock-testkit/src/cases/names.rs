@@ -1,5 +1,7 @@
 //! Every key is a lock of its own, compared byte for byte.
 
+use std::assert_matches;
+
 use lock_core::{LockError, LockKey, MAX_KEY_BYTES, Ownership};
 use tokio::time::timeout;
 
@@ -155,7 +157,7 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
         ];
         for error in errors {
             let error = error.expect("such a name is rejected");
-            assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(!error.is_retryable());
         }
     }

@@ -1,5 +1,6 @@
 //! Cut connections, stalls and restarts of the store cost time, but break no promise.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use lock_core::{LockError, Moment, Ownership};
@@ -189,10 +190,7 @@ pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixtu
             .expect_err("the attempt was granted"),
         lock.status().await.expect_err("a status was reported"),
     ] {
-        assert!(
-            matches!(error, LockError::Backend { .. } | LockError::Unknown { .. }),
-            "{error}"
-        );
+        assert_matches!(error, LockError::Backend { .. } | LockError::Unknown { .. });
     }
     let took = asked.elapsed();
     assert!(took < 6 * SHORT + BOUND, "the calls took {took:?}");

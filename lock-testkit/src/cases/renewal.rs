@@ -1,6 +1,7 @@
 //! A renewal extends an entry that is held, and does nothing else. Tests
 //! [`renew`](lock_core::LockBackend::renew).
 
+use std::assert_matches;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::mpsc;
@@ -247,11 +248,9 @@ pub async fn one_key_that_fails_does_not_keep_the_others_from_being_renewed<F: F
     let answers = client
         .renew(&[renewal(&first), renewal(&odd), renewal(&last)])
         .await;
-    assert!(
-        matches!(
-            answers[..],
-            [Ok(Ownership::Held), Err(_), Ok(Ownership::Held)]
-        ),
+    assert_matches!(
+        answers[..],
+        [Ok(Ownership::Held), Err(_), Ok(Ownership::Held)],
         "{answers:?}"
     );
     refused(&client, &last, &owner()).await;
@@ -459,10 +458,7 @@ pub async fn extending_a_lost_lock_reports_the_loss<F: Fixture>(fixture: F) {
                 guard.renew_for(HOLD / 2).await
             };
             let error = answer.expect_err("a lost lock was extended");
-            assert!(
-                matches!(&error, LockError::Lost { reason, .. } if *reason == expected),
-                "{error}"
-            );
+            assert_matches!(&error, LockError::Lost { reason, .. } if *reason == expected);
             assert!(!guard.is_held() && loss(&guard).await == expected);
             if is_taken {
                 assert_lasts(&fixture, &oracle, &key, HOLD, asked).await;

@@ -5,6 +5,7 @@
 //!
 //! A reader is a holder with that limit, and a writer has the lock alone.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,8 +43,9 @@ pub async fn readers_hold_it_together_and_never_with_a_writer<F: Fixture>(fixtur
     let writer = owner();
     take(&fixture, &b, &key, &writer, HOLD).await;
     let answer = join(&a, &key, &owner(), UNLIMITED, HOLD).await;
-    assert!(
-        matches!(answer, Attempt::Busy(_)),
+    assert_matches!(
+        answer,
+        Attempt::Busy(_),
         "a reader got the lock while a writer held it"
     );
     assert_eq!(release(&a, &key, &writer).await, Ownership::Held);
@@ -74,8 +76,9 @@ pub async fn concurrent_readers_and_writers_do_not_meet<F: Fixture>(fixture: F) 
             granted.count()
         };
         let (writers, readers) = (granted(true), granted(false));
-        assert!(
-            matches!((writers, readers), (1, 0) | (0, 12)),
+        assert_matches!(
+            (writers, readers),
+            (1, 0) | (0, 12),
             "{writers} writers and {readers} readers hold the lock together"
         );
     }
@@ -243,7 +246,7 @@ pub async fn a_ticket_moves_one_reader<F: Fixture>(fixture: F) {
     let guard = b.resume(&ticket).await.expect("the ticket works");
     assert_eq!(guard.fencing_token(), token, "readers share a token");
     let error = a.resume(&ticket).await.expect_err("resumed twice");
-    assert!(matches!(error, LockError::Lost { .. }), "{error}");
+    assert_matches!(error, LockError::Lost { .. });
     assert_eq!(release(&oracle, &key, &before).await, Ownership::Held);
     read(&oracle, &key, &after, HOLD).await;
     guard.release().await.expect("the release succeeds");

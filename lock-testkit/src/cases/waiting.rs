@@ -1,6 +1,7 @@
 //! Waiters are woken and served, or told that their wait is over. Tests
 //! [`Wakeups`](lock_core::Wakeups) and [`Wakeup`].
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -250,7 +251,7 @@ pub async fn a_wait_of_zero_is_one_attempt<F: Fixture>(fixture: F) {
     let start = Instant::now();
     let error = lock.acquire().await.expect_err("a held lock was granted");
     let took = start.elapsed();
-    assert!(matches!(error, LockError::TimedOut { .. }), "{error}");
+    assert_matches!(error, LockError::TimedOut { .. });
     let is_at_once = if is_paused(&fixture) {
         took <= usual
     } else {
@@ -450,7 +451,7 @@ pub async fn dead_waiters_delay_the_queue_by_at_most_a_minute<F: Fixture>(fixtur
                 let me = owner();
                 let again = AcquireRequest::new(&key, &me, HOLD).with_place(place);
                 let again = answered(&frozen, again).await;
-                assert!(matches!(again, Attempt::Busy(_)), "the lock is held");
+                assert_matches!(again, Attempt::Busy(_), "the lock is held");
                 // Behind a pooler, a store can have a queue but no wake-ups.
                 let has_wakeups = !fixture.constants().has_gap(&Gap::Wakeups);
                 has_wakeups.then(|| subscribed.expect("a subscription is confirmed"))

@@ -5,6 +5,7 @@
 mod model;
 mod steps;
 
+use std::assert_matches;
 use std::process::Command;
 use std::{env, fs};
 
@@ -109,8 +110,9 @@ pub async fn a_deleted_entry_cannot_replace_the_next_one<F: Fixture>(fixture: F)
     let answers = first
         .renew(&[RenewRequest::new(&key, &me, 10 * HOLD, Renew::AtLeast)])
         .await;
-    assert!(
-        matches!(answers[..], [Ok(Ownership::Taken)]),
+    assert_matches!(
+        answers[..],
+        [Ok(Ownership::Taken)],
         "a key must not have the same version twice, even after a deletion: {answers:?}"
     );
 }

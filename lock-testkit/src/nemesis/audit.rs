@@ -254,6 +254,8 @@ fn register(holds: &[LimitedHold], writes: &[Write], found: &mut Vec<Breach>) {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use lock_core::backend::UNLIMITED;
 
     use super::*;
@@ -351,7 +353,7 @@ mod tests {
             &[],
             &everything,
         );
-        assert!(matches!(found.breaches[..], [_, Breach::TokenOrder { .. }]));
+        assert_matches!(found.breaches[..], [_, Breach::TokenOrder { .. }]);
         // Requested before the other one was granted: either order is possible.
         let found = audit(
             &[hold("a", 10, 20, 15, 7), hold("b", 19, 40, 35, 6)],
@@ -383,10 +385,10 @@ mod tests {
         let found = audit(&holds, &writes, &[]);
         let kinds: Vec<_> = found.breaches.iter().map(std::mem::discriminant).collect();
         assert_eq!(kinds.len(), 2, "{:?}", found.breaches);
-        assert!(matches!(
+        assert_matches!(
             found.breaches[..],
             [Breach::StaleWrite { .. }, Breach::TokenFell { .. }]
-        ));
+        );
     }
 
     #[test]

@@ -1,5 +1,6 @@
 //! A cluster of Redis servers.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::control::Reply;
@@ -233,7 +234,7 @@ impl RedisCluster {
                 "5000",
             ]);
             // `NOKEY`: the entry has expired since.
-            assert!(matches!(moved, Reply::Status(_)), "{moved:?}");
+            assert_matches!(moved, Reply::Status(_));
         }
         keys.array().len()
     }

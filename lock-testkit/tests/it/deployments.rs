@@ -1,5 +1,6 @@
 //! Replicas, sentinels and clusters do what tests rely on.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_testkit::eventually_blocking as eventually;
@@ -48,10 +49,7 @@ fn replicas_follow_until_they_are_cut_off(options: &RedisOptions) {
         promoted.cli(&["SET", "k", "4"]),
         Reply::Status("OK".to_owned())
     );
-    assert!(matches!(
-        pair.replicas[1].cli(&["SET", "k", "5"]),
-        Reply::Error(_)
-    ));
+    assert_matches!(pair.replicas[1].cli(&["SET", "k", "5"]), Reply::Error(_));
 }
 
 #[test]

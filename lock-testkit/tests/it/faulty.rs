@@ -1,5 +1,6 @@
 //! Faults around any backend. The inner backend takes time itself, so that calls are in progress.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{
@@ -87,7 +88,7 @@ async fn a_request_that_is_sent_again_is_answered_like_the_second_time() {
     case.client.on(Op::Acquire).next(Effect::Resend);
     case.client.on(Op::Release).next(Effect::Resend);
     let granted = case.acquire().await;
-    assert!(matches!(granted, Ok(Attempt::Granted(_))));
+    assert_matches!(granted, Ok(Attempt::Granted(_)));
     assert_eq!(case.release().await.unwrap(), Ownership::Absent);
     assert!(!case.is_held());
 }
@@ -97,7 +98,7 @@ async fn a_copy_arrives_when_the_test_says() {
     let case = Case::new();
     case.client.on(Op::Acquire).next(Effect::Copy);
     let granted = case.acquire().await;
-    assert!(matches!(granted, Ok(Attempt::Granted(_))));
+    assert_matches!(granted, Ok(Attempt::Granted(_)));
     case.release().await.unwrap();
     let copy = case.client.next_call().await;
     assert!(copy.is_abandoned(), "no caller waits for its answer");
@@ -127,7 +128,7 @@ fn a_request_stuck_in_the_network_ends_with_the_runtime_of_its_caller() {
     drop(runtime);
     assert!(!case.is_held());
     let granted = paused().block_on(case.acquire());
-    assert!(matches!(granted, Ok(Attempt::Granted(_))));
+    assert_matches!(granted, Ok(Attempt::Granted(_)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -148,7 +149,7 @@ async fn a_request_can_be_overtaken_by_later_ones() {
     case.client.on(Op::Release).next(Effect::Ask);
     let (answer, ()) = tokio::join!(case.release(), async {
         let call = case.client.next_call().await;
-        assert!(matches!(case.acquire().await, Ok(Attempt::Granted(_))));
+        assert_matches!(case.acquire().await, Ok(Attempt::Granted(_)));
         call.reply_honestly().await;
     });
     assert_eq!(answer.unwrap(), Ownership::Held);

@@ -1,5 +1,6 @@
 //! The scripted backend follows its script, also if callers drop their futures.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::{
@@ -67,7 +68,7 @@ async fn every_call_of_a_new_one_waits_for_the_test() {
         let holder = Holder::new().with_label(Some("other".into()));
         case.backend.next_call().await.reply_busy(Busy::new(holder));
     });
-    assert!(matches!(answer, Ok(Attempt::Busy(_))));
+    assert_matches!(answer, Ok(Attempt::Busy(_)));
 
     let renewal = RenewRequest::new(&case.key, &case.owner, TTL, Renew::AtLeast);
     let batch = [renewal, renewal];
@@ -76,10 +77,7 @@ async fn every_call_of_a_new_one_waits_for_the_test() {
         assert_eq!(call.renewals().len(), 2);
         call.reply_ownership([Ownership::Held, Ownership::Taken]);
     });
-    assert!(matches!(
-        answers[..],
-        [Ok(Ownership::Held), Ok(Ownership::Taken)]
-    ));
+    assert_matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Taken)]);
 
     let (answer, ()) = tokio::join!(case.release(), async {
         case.backend.next_call().await.fail(cut());

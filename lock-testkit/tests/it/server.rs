@@ -1,5 +1,6 @@
 //! Servers end together with the test that started them.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -33,7 +34,7 @@ fn a_server_answers_and_leaves_nothing_behind() {
         Reply::Status("OK".to_owned())
     );
     assert_eq!(server.cli(&["GET", "nothing"]), Reply::Nil);
-    assert!(matches!(server.cli(&["NOT-A-COMMAND"]), Reply::Error(_)));
+    assert_matches!(server.cli(&["NOT-A-COMMAND"]), Reply::Error(_));
     let (port, pid, directory) = (server.port(), server.pid(), directory(&server));
     server.restart_empty();
     assert_eq!(server.port(), port);

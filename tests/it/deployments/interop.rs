@@ -1,6 +1,7 @@
 //! Locks of other libraries exclude ours, and ours exclude theirs. `scripts/interop` fetches the
 //! libraries, which run as child processes.
 
+use std::assert_matches;
 use std::path::Path;
 use std::process::Stdio;
 
@@ -167,7 +168,7 @@ async fn a_lock_without_an_expiry_is_busy(server: RedisServer, locks: Locks, mut
     assert_eq!(pttl(&server, lock.key().as_str()), -1);
     let waited = lock.clone().with_wait(300 * MS).acquire().await;
     let error = waited.unwrap_err();
-    assert!(matches!(error, LockError::TimedOut { .. }), "{error}");
+    assert_matches!(error, LockError::TimedOut { .. });
     assert_eq!(error.holder().unwrap().remaining, None);
     let left = pttl(&server, lock.key().as_str());
     assert_eq!(left, -1, "it is not ours to end");

@@ -1,5 +1,7 @@
 //! The backoff that the replicas of a job with a limit share, and a reset of its starts.
 
+use std::assert_matches;
+
 use fencelock::{ForceRelease as _, LockKey};
 use futures_util::future::join_all;
 
@@ -27,9 +29,9 @@ async fn the_starts_are_spread_within_the_window_for_any_number_of_replicas() {
     for count in [1, 3, 10] {
         let all = starts_of(count, 24 * HOUR).await;
         println!("{count} replicas: {all:?}");
-        assert!(matches!(all[..], [0, 60..=70, 840..=980]));
+        assert_matches!(all[..], [0, 60..=70, 840..=980]);
         let all = starts_of(count, 10 * SECOND).await;
-        assert!(matches!(all[..], [0, 4..=5, 6..=8]), "{count}: {all:?}");
+        assert_matches!(all[..], [0, 4..=5, 6..=8], "{count}: {all:?}");
     }
 }
 

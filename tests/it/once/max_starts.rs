@@ -1,5 +1,7 @@
 //! The limit on the starts of a job.
 
+use std::assert_matches;
+
 use fencelock::backend::Capabilities;
 use fencelock::{JobFailure, JobHistory, JobOutcome};
 
@@ -20,7 +22,7 @@ pub(super) async fn count(store: impl LockBackend) -> u32 {
 
 async fn assert_at_limit(job: OncePer) {
     let error = job.acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::TooManyStarts { .. }), "{error}");
+    assert_matches!(error, LockError::TooManyStarts { .. });
     assert!(!error.is_retryable() && !error.is_busy());
 }
 
@@ -105,8 +107,9 @@ async fn replicas_share_the_limit_and_run_again_in_the_next_period() {
     let mut all = [first, second].concat();
     all.sort_unstable();
     // A stored time has whole seconds.
-    assert!(
-        matches!(all[..], [0, 36..=38, 360..=363, 3599, 3635, 3959]),
+    assert_matches!(
+        all[..],
+        [0, 36..=38, 360..=363, 3599, 3635, 3959],
         "{all:?}"
     );
 }
@@ -162,7 +165,7 @@ async fn a_job_neither_runs_nor_uses_up_its_period_until_its_start_is_counted() 
             store.on(op).of(STARTS).clear();
         };
         let (starts, ()) = tokio::join!(starts(daily.with_max_starts(1), HOUR, false), recovery);
-        assert!(matches!(starts[..], [600..=660]), "{op:?}: {starts:?}");
+        assert_matches!(starts[..], [600..=660], "{op:?}: {starts:?}");
     }
 }
 
@@ -204,13 +207,13 @@ async fn a_limit_that_cannot_work_is_rejected_before_anything_is_sent() {
     for limit in [0, 101] {
         let daily = job(&Locks::new(store.clone()), Per::Day).with_max_starts(limit);
         let error = daily.acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+        assert_matches!(error, LockError::Invalid { .. });
     }
     let store = store.with_capabilities(Capabilities::new().with_any_ttl(true));
     let daily = job(&Locks::new(store.clone()), Per::Day).with_max_starts(3);
     let handle = daily.spawn(async |_| Ok::<_, LockError>(()));
     let error = handle.ended().await.unwrap_err();
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+    assert_matches!(error, LockError::Unsupported { .. });
     assert!(store.calls().is_empty());
 }
 

@@ -25,6 +25,7 @@ mod stop;
 mod windows;
 mod years;
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -222,10 +223,7 @@ async fn a_caller_does_not_wait_until_the_success_of_its_period_is_forgotten() {
     let job = lock.once_in(clock.period(Per::Minute));
     assert!(job.acquire().await.unwrap_err().is_busy());
     assert_eq!(clock.1.elapsed().as_secs(), 90);
-    assert!(matches!(
-        job.acquire().await,
-        Err(LockError::Invalid { .. })
-    ));
+    assert_matches!(job.acquire().await, Err(LockError::Invalid { .. }));
 }
 
 /// The first request of each kind after the job is lost, or its reply is.
@@ -301,12 +299,12 @@ async fn a_job_that_cannot_work_is_refused_before_anything_is_sent() {
     let long = "x".repeat(500);
     for lock in [lock(""), lock(&long)] {
         let refused = lock.once_per(Per::Day).acquire().await;
-        assert!(matches!(refused, Err(LockError::Invalid { .. })));
+        assert_matches!(refused, Err(LockError::Invalid { .. }));
     }
     assert!(store.calls().is_empty());
     let reader = Locks::new(crate::store()).lock("k").shared();
     let refused = reader.once_per(Per::Day).acquire().await;
-    assert!(matches!(refused, Err(LockError::Invalid { .. })));
+    assert_matches!(refused, Err(LockError::Invalid { .. }));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The names of periods.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 
 use fencelock::{LockError, Per, Period};
@@ -56,10 +57,7 @@ fn a_day_has_as_many_hours_as_its_clock_has_run() {
 fn an_unknown_time_zone_or_period_is_refused() {
     let refused = Period::now_in(Per::Day, "Europe/Berlim").unwrap_err();
     assert!(refused.to_string().contains("Europe/Berlim"), "{refused}");
-    assert!(matches!(
-        "year".parse::<Per>(),
-        Err(LockError::Invalid { .. })
-    ));
+    assert_matches!("year".parse::<Per>(), Err(LockError::Invalid { .. }));
     assert_eq!("Day".parse::<Per>().unwrap(), Per::Day);
 }
 

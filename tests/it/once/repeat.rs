@@ -1,5 +1,6 @@
 //! A job that repeats itself.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
@@ -117,7 +118,7 @@ async fn a_job_follows_the_wall_clock_across_a_suspend_and_does_not_catch_up() {
         Ok::<_, LockError>(())
     };
     job(&locks, Per::Day).repeat(stop, body).await.unwrap();
-    assert!(matches!(ran[..], [0, 60..=70]), "{ran:?}");
+    assert_matches!(ran[..], [0, 60..=70], "{ran:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,17 +184,14 @@ async fn only_a_job_that_can_never_run_returns_an_error() {
         job(&locks, Per::Hour).with_time_zone("Nowhere/Town"),
         locks.lock("job").once_in(Period::now(Per::Day).unwrap()),
     ] {
-        assert!(matches!(
-            repeat(invalid).await,
-            Err(LockError::Invalid { .. })
-        ));
+        assert_matches!(repeat(invalid).await, Err(LockError::Invalid { .. }));
     }
     let refuse = || store.fail_until_healed(BackendError::permanent("wrong password"));
     refuse();
-    assert!(matches!(
+    assert_matches!(
         repeat(job(&locks, Per::Hour)).await,
         Err(LockError::Backend { .. })
-    ));
+    );
 
     store.heal();
     into_next(Per::Hour, SECOND).await;
@@ -204,7 +202,7 @@ async fn only_a_job_that_can_never_run_returns_an_error() {
         store.heal();
     };
     let (starts, ()) = tokio::join!(starts(job(&locks, Per::Hour), 100 * MINUTE, false), refusal);
-    assert!(matches!(starts[..], [0, 5460..=5480]), "{starts:?}");
+    assert_matches!(starts[..], [0, 5460..=5480], "{starts:?}");
 }
 
 /// What the replicas of the simulation have seen.

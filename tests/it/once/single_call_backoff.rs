@@ -1,5 +1,7 @@
 //! Single calls that wait for the shared backoff, as those of `fencelock run --backoff` do.
 
+use std::assert_matches;
+
 use fencelock::__cli::{AfterBackoff, acquire_after_backoff};
 use fencelock::{ForceRelease as _, LockKey, PeriodGuard, RenewalPolicy};
 use futures_util::future::join_all;
@@ -69,10 +71,10 @@ async fn starts_of(count: usize, outage: Duration) -> (Vec<u64>, usize) {
 async fn three_machines_survive_an_outage_and_stop_after_the_success() {
     into_next(Per::Day, SECOND).await;
     let (starts, rejected) = starts_of(3, 5 * SECOND).await;
-    assert!(matches!(starts[..], [0, 59..=64]), "{starts:?}");
+    assert_matches!(starts[..], [0, 59..=64], "{starts:?}");
     assert_eq!(rejected, 0);
     let (starts, _) = starts_of(3, 10 * MINUTE).await;
-    assert!(matches!(starts[..], [0, 59..=64, 838..=900]), "{starts:?}");
+    assert_matches!(starts[..], [0, 59..=64, 838..=900], "{starts:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +82,7 @@ async fn a_job_that_always_fails_starts_three_times_within_a_quarter_of_an_hour(
     for count in [3, 10] {
         into_next(Per::Day, SECOND).await;
         let (starts, rejected) = starts_of(count, Duration::MAX).await;
-        assert!(matches!(starts[..], [0, 59..=64, 838..=900]), "{starts:?}");
+        assert_matches!(starts[..], [0, 59..=64, 838..=900], "{starts:?}");
         assert_eq!(rejected, count - 3);
     }
 }
@@ -89,7 +91,7 @@ async fn a_job_that_always_fails_starts_three_times_within_a_quarter_of_an_hour(
 async fn the_backoffs_end_before_the_period_does() {
     into_next(Per::Day, 24 * HOUR - 100 * SECOND).await;
     let (starts, _) = starts_of(3, Duration::MAX).await;
-    assert!(matches!(starts[..], [0, 39..=43, 60..=70]), "{starts:?}");
+    assert_matches!(starts[..], [0, 39..=43, 60..=70], "{starts:?}");
 }
 
 #[tokio::test(start_paused = true)]
@@ -124,9 +126,9 @@ async fn a_call_whose_wait_ends_first_uses_no_start_and_knows_when_the_next_is_d
         let due = due.min().unwrap();
         assert_eq!(counted(&store).await, 1);
         sleep(due - SECOND).await;
-        assert!(matches!(call(false).await, AfterBackoff::NotDue(_)));
+        assert_matches!(call(false).await, AfterBackoff::NotDue(_));
         sleep(SECOND).await;
-        assert!(matches!(call(false).await, AfterBackoff::Started(_)));
+        assert_matches!(call(false).await, AfterBackoff::Started(_));
     }
 }
 

@@ -1,5 +1,7 @@
 //! A job in the background, and its handle.
 
+use std::assert_matches;
+
 use fencelock::{JobEnd, JobHandle};
 
 use super::repeat::{MINUTE, into_next, job};
@@ -62,10 +64,7 @@ async fn the_handle_tells_why_the_job_has_ended() {
     let locks = Locks::new(crate::store());
     let daily = job(&locks, Per::Day);
     let invalid = spawn(&daily.clone().with_offset(25 * HOUR));
-    assert!(matches!(
-        invalid.ended().await,
-        Err(LockError::Invalid { .. })
-    ));
+    assert_matches!(invalid.ended().await, Err(LockError::Invalid { .. }));
     let elsewhere = || {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -76,10 +75,7 @@ async fn the_handle_tells_why_the_job_has_ended() {
         (outside, spawn(&daily))
     };
     let (outside, dropped) = std::thread::scope(|it| it.spawn(elsewhere).join().unwrap());
-    assert!(matches!(
-        outside.ended().await,
-        Err(LockError::NoRuntime { .. })
-    ));
+    assert_matches!(outside.ended().await, Err(LockError::NoRuntime { .. }));
     assert_eq!(dropped.ended().await.unwrap(), JobEnd::Cancelled);
     let running = spawn(&daily);
     sleep(SECOND).await;

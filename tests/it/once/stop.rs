@@ -1,5 +1,6 @@
 //! The stop signal for the body of a job.
 
+use std::assert_matches;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
@@ -109,10 +110,7 @@ async fn a_single_call_whose_body_has_seen_a_shutdown_is_no_success() {
         Ok::<_, LockError>(())
     });
     let result = call.await;
-    assert!(
-        matches!(result, Err(LockError::Stopped { .. })),
-        "{result:?}"
-    );
+    assert_matches!(result, Err(LockError::Stopped { .. }));
     assert!(runs(daily(&store)).await);
 }
 

@@ -1,5 +1,6 @@
 //! A lock over several servers.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use fencelock::{Connector, FredBackend, PostgresBackend, Quorum, locked};
@@ -87,7 +88,7 @@ async fn a_free_lock_takes_one_plain_command_at_each_server() {
     for name in ["a", "b", "c"] {
         let (key, before) = (key(name), scripts());
         let answer = attempt(&quorum, &key, &owner).await;
-        assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+        assert_matches!(answer, Ok(Attempt::Granted(_)));
         assert!(name != "c" || scripts() == before);
         still_held(quorum.release(&key, &owner).await);
     }

@@ -1,6 +1,7 @@
 //! The example `blocking_code`. A blocked thread does not advance paused time, so these tests run
 //! in real time.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::{LockError, Locks, MemoryBackend, Per, Period};
@@ -42,7 +43,7 @@ fn a_renewal_finds_a_loss_while_the_thread_sleeps_and_the_job_runs_again() {
             std::mem::replace(&mut last, remaining) < remaining
         });
     });
-    assert!(matches!(result, Err(LockError::Lost { .. })), "{result:?}");
+    assert_matches!(result, Err(LockError::Lost { .. }));
     // The renewal of the evicted lock can come just after that of the other one.
     assert!(steps.len() < 3, "{steps:?}");
     assert!(example::close_books(&runtime, &locks, |_| {}).unwrap());

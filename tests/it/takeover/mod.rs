@@ -3,6 +3,7 @@
 #[cfg(all(feature = "postgres", feature = "redis", unix))]
 mod servers;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::{Election, LockError, Locks, MemoryBackend, Moment, RenewalPolicy};
@@ -107,7 +108,7 @@ async fn ending_a_candidacy_during_the_delay_releases_the_lock() {
     timeout(SECOND, &mut run).await.unwrap_err();
     assert!(locks.shutdown().await && store.is_empty());
     let ended = timeout(SECOND, run).await.unwrap();
-    assert!(matches!(ended, Err(LockError::Closed { .. })), "{ended:?}");
+    assert_matches!(ended, Err(LockError::Closed { .. }));
     assert!(
         timeout(SECOND, candidate.next_term())
             .await
@@ -139,7 +140,7 @@ async fn a_delay_that_cannot_work_is_rejected_before_any_request() {
         let mut candidate = election.spawn();
         assert!(candidate.next_term().await.is_none());
         for error in [ended, candidate.stop().await].map(Result::unwrap_err) {
-            assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(error.to_string().contains(advice), "{error}");
         }
     }

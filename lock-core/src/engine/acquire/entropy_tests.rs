@@ -1,6 +1,7 @@
 //! If the operating system's random source fails, every way to take a lock returns an error, and
 //! nothing is sent.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -42,7 +43,7 @@ async fn without_randomness_nothing_is_sent() {
     assert_is_entropy("acquire", lock.acquire().await);
     let body = async |_: &LockGuard| unreachable!("the body runs under the lock");
     let with: Result<(), LockError> = locks.with("k", body).await;
-    assert!(matches!(with, Err(LockError::Entropy { .. })), "{with:?}");
+    assert_matches!(with, Err(LockError::Entropy { .. }));
     assert_eq!(calls.load(Ordering::SeqCst), 0);
     assert!(start.elapsed() < SECOND, "it is not retried");
 

@@ -281,6 +281,8 @@ impl Hash for LockKey {
 
 #[cfg(test)]
 mod tests {
+    use std::assert_matches;
+
     use super::*;
 
     #[test]
@@ -291,14 +293,14 @@ mod tests {
             "x".repeat(64 << 20),
         ] {
             let error = LockKey::new(&name).unwrap_err();
-            assert!(matches!(error, LockError::Invalid { .. }), "{error:?}");
+            assert_matches!(error, LockError::Invalid { .. });
             assert!(error.to_string().len() < 300, "the error repeats the name");
         }
         for kind in ["fence", "line", "wake", "tag:fence", "tag:line", "tag:wake"] {
-            assert!(matches!(
+            assert_matches!(
                 LockKey::new(format!("a:fencelock:{kind}")),
                 Err(LockError::Invalid { .. })
-            ));
+            );
         }
         assert!(LockKey::with_prefix("p:", "").is_err());
         assert!(LockKey::new("x".repeat(MAX_KEY_BYTES)).is_ok());

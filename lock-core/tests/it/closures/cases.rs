@@ -1,5 +1,6 @@
 //! The tests that run on both kinds of lock.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -59,7 +60,7 @@ async fn with_releases_the_lock_whatever_its_body_does() {
     assert!(backend.entries().is_empty());
 
     let answer: Result<u32, Failure> = lock(&backend).with(async |_| Err(Failure::Body)).await;
-    assert!(matches!(answer, Err(Failure::Body)));
+    assert_matches!(answer, Err(Failure::Body));
     assert!(backend.entries().is_empty());
 
     let panicking = lock(&backend);
@@ -180,7 +181,7 @@ async fn with_reports_a_loss_even_if_its_body_returned_ok() {
         };
         let other = subject(Locks::new(backend.clone()).lock("j").with_ttl(TTL));
         let answer: Result<u32, Failure> = other.with(body).await;
-        assert!(matches!(answer, Err(Failure::Body)), "{answer:?}");
+        assert_matches!(answer, Err(Failure::Body));
     }
     // The clock notices the loss.
     let backend = Scripted::honest();
@@ -251,10 +252,7 @@ async fn try_run_keeps_the_busy_error_of_an_inner_lock_apart() {
     let backend = Scripted::honest();
     let body = async |_: &LockGuard| lock(&backend).try_run(async |_| ()).await;
     let result = lock(&backend).try_run(body).await;
-    assert!(
-        matches!(result, Ok(Err(LockError::Busy { .. }))),
-        "{result:?}"
-    );
+    assert_matches!(result, Ok(Err(LockError::Busy { .. })));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Dropping a guard, in all places.
 
+use std::assert_matches;
 use std::cell::RefCell;
 use std::error::Error;
 use std::pin::pin;
@@ -354,11 +355,11 @@ fn is_held_works_outside_a_runtime() {
     let took = start.elapsed();
     assert!(took >= 2 * SECOND - 22 * MS, "lost after {took:?}");
     assert_eq!(guard.remaining(), Duration::ZERO);
-    assert!(matches!(
+    assert_matches!(
         guard.check(),
         Err(LockError::Lost {
             reason: LossReason::Unconfirmed,
             ..
         })
-    ));
+    );
 }

@@ -1,5 +1,6 @@
 //! `extend` and `renew_for`, also when they fail, hang or are dropped.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -162,14 +163,14 @@ async fn assert_never_rises(backend: &Scripted, guard: &LockGuard) {
     let limit = guard.remaining();
     let start = Moment::now();
     let sent = requests(backend).len();
-    assert!(matches!(
+    assert_matches!(
         guard.extend(SECOND).await,
         Err(LockError::Unknown { .. } | LockError::Unsupported { .. })
-    ));
-    assert!(matches!(
+    );
+    assert_matches!(
         guard.renew_for(30 * SECOND).await,
         Err(LockError::Unknown { .. } | LockError::Unsupported { .. })
-    ));
+    );
     assert_eq!(
         requests(backend).len(),
         sent,
@@ -237,13 +238,13 @@ async fn a_rejected_shortening_applies_until_the_next_renewal() {
     backend
         .on(Op::Renew)
         .always(Effect::FailBefore(BackendError::permanent("no")));
-    assert!(matches!(
+    assert_matches!(
         guard.renew_for(SECOND).await,
         Err(LockError::Backend {
             transient: false,
             ..
         })
-    ));
+    );
     assert!(guard.remaining() <= SECOND);
     backend.on(Op::Renew).clear();
     watch(30 * SECOND, 50 * MS, || {
@@ -285,11 +286,11 @@ async fn an_invalid_time_is_an_error_before_anything_is_sent() {
     ];
     for ttl in bad {
         let answer = guard.renew_for(ttl).await;
-        assert!(matches!(answer, Err(LockError::Invalid { .. })), "{ttl:?}");
+        assert_matches!(answer, Err(LockError::Invalid { .. }), "{ttl:?}");
     }
     for additional in [MAX_TTL - 4 * SECOND, MAX_TTL, Duration::MAX] {
         let answer = guard.extend(additional).await;
-        assert!(matches!(answer, Err(LockError::Invalid { .. })));
+        assert_matches!(answer, Err(LockError::Invalid { .. }));
     }
     assert_eq!(backend.calls().len(), calls);
     assert!(before - guard.remaining() < SLACK, "and nothing is changed");
@@ -306,7 +307,7 @@ async fn a_backend_without_any_ttl_does_not_support_updates() {
     let guard = hold(&backend, "k", options(TTL)).await;
     for shorter in [true, false] {
         let answer = update(&guard, shorter).await;
-        assert!(matches!(answer, Err(LockError::Unsupported { .. })));
+        assert_matches!(answer, Err(LockError::Unsupported { .. }));
     }
     assert!(requests(&backend).is_empty());
     sleep(5 * TTL).await;
@@ -432,7 +433,7 @@ async fn an_error_says_that_an_earlier_request_may_have_been_applied() {
             renewals.next(Effect::LoseReply(cut()));
             renewals.always(Effect::FailBefore(later));
             let error = update(&guard, shorter).await.unwrap_err();
-            assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+            assert_matches!(error, LockError::Unknown { .. });
             assert!(requests(&backend).len() > 1);
             assert_eq!(entry_left(&backend, "k") < TTL - OP, shorter);
         }

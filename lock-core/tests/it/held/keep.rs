@@ -1,5 +1,6 @@
 //! `keep_for`: work that runs once per period.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -79,7 +80,7 @@ async fn keeping_is_tried_again_until_the_lock_would_have_ended() {
     backend.on(Op::Renew).always(Effect::FailBefore(refused()));
     let start = Moment::now();
     let error = guard.keep_for(DAY).await.unwrap_err();
-    assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
+    assert_matches!(error, LockError::Backend { .. });
     let elapsed = start.elapsed();
     assert!((25 * SECOND..30 * SECOND).contains(&elapsed), "{elapsed:?}");
     sleep(SECOND).await;
@@ -94,7 +95,7 @@ async fn an_error_says_that_an_earlier_request_may_have_kept_the_lock() {
     renewals.next(Effect::LoseReply(cut()));
     renewals.always(Effect::FailBefore(refused()));
     let error = guard.keep_for(DAY).await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unknown { .. });
     assert!(entry_left(&backend, "k") > DAY - 20 * SECOND);
 }
 
@@ -163,10 +164,7 @@ async fn a_lock_that_cannot_be_kept_ends_with_its_ttl() {
     let fixed = Scripted::honest().with_capabilities(Capabilities::new());
     let locks = Locks::new(fixed.clone()).lock("k").with_ttl(10 * SECOND);
     let error = locks.acquire().await.unwrap().keep_for(DAY).await;
-    assert!(
-        matches!(error, Err(LockError::Unsupported { .. })),
-        "{error:?}"
-    );
+    assert_matches!(error, Err(LockError::Unsupported { .. }));
     assert!(entry_left(&fixed, "k") > 9 * SECOND);
     sleep(10 * SECOND).await;
     assert!(fixed.entries().is_empty());
@@ -189,7 +187,7 @@ async fn a_period_is_not_confirmed_while_a_shortening_may_still_arrive() {
     backend.on(Op::Renew).next(Effect::HangBefore);
     guard.renew_for(5 * SECOND).await.unwrap_err();
     let kept = guard.keep_for(HOUR).await;
-    assert!(matches!(kept, Err(LockError::Unknown { .. })), "{kept:?}");
+    assert_matches!(kept, Err(LockError::Unknown { .. }));
     assert!(entry_left(&backend, "k") > HOUR / 2);
 }
 
@@ -206,7 +204,7 @@ async fn an_entry_that_ends_with_its_period_while_a_reply_is_missing_is_no_loss(
             }
         };
         let (kept, ()) = tokio::join!(guard.keep_for(SECOND), next_holder);
-        assert!(matches!(kept, Err(LockError::Unknown { .. })), "{kept:?}");
+        assert_matches!(kept, Err(LockError::Unknown { .. }));
     }
 }
 
@@ -217,5 +215,5 @@ async fn an_entry_that_ends_before_its_period_while_a_reply_is_missing_is_lost()
     backend.on(Op::Renew).next(Effect::HangAfter);
     backend.evict("k");
     let kept = guard.keep_for(HOUR).await;
-    assert!(matches!(kept, Err(LockError::Lost { .. })), "{kept:?}");
+    assert_matches!(kept, Err(LockError::Lost { .. }));
 }

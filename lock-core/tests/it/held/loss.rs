@@ -1,5 +1,6 @@
 //! The validity of a guard, and the signals when it ends.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::{
@@ -144,10 +145,7 @@ async fn extreme_options_are_errors_before_anything_is_sent() {
             .lock("k")
             .with_options(options.clone());
         for answer in [lock.try_acquire().await, lock.acquire().await] {
-            assert!(
-                matches!(answer, Err(LockError::Invalid { .. })),
-                "{options:?}"
-            );
+            assert_matches!(answer, Err(LockError::Invalid { .. }), "{options:?}");
         }
     }
     assert!(backend.calls().is_empty());

@@ -1,6 +1,7 @@
 //! Tickets: moving a lock to another process. A ticket works once, and no other holder gets in
 //! between.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use super::{assert_lost, held};
@@ -233,8 +234,9 @@ async fn an_unknown_outcome_prevents_a_ticket() {
         let (answer, took) = timed(guard.into_ticket()).await;
         let error;
         (guard, error) = answer.unwrap_err();
-        assert!(
-            matches!(error, LockError::Unknown { .. } | LockError::Backend { .. }),
+        assert_matches!(
+            error,
+            LockError::Unknown { .. } | LockError::Backend { .. },
             "{effect:?}: {error:?}"
         );
         assert!(took < OP + SLACK, "{took:?}");
@@ -267,7 +269,7 @@ async fn an_extend_of_unknown_outcome_prevents_a_ticket() {
     backend.on(Op::Renew).always(Effect::LoseReply(cut()));
     guard.extend(SECOND).await.unwrap_err();
     let (guard, error) = guard.into_ticket().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unknown { .. });
     backend.on(Op::Renew).clear();
     guard.extend(SECOND).await.unwrap();
     guard.into_ticket().await.unwrap();
@@ -290,11 +292,11 @@ async fn a_backend_may_not_support_tickets() {
     let ticket = ticket(&able).await;
     let backend = Scripted::honest().with_capabilities(Capabilities::new().with_fencing(true));
     let resumed = locks(&backend).resume(&ticket).await;
-    assert!(matches!(resumed, Err(LockError::Unsupported { .. })));
+    assert_matches!(resumed, Err(LockError::Unsupported { .. }));
     assert!(backend.calls().is_empty());
     let guard = held(&backend).await;
     let (guard, error) = guard.into_ticket().await.unwrap_err();
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unsupported { .. });
     sleep(HOUR).await;
     assert!(guard.is_held(), "held and renewed as before");
 }
@@ -339,7 +341,7 @@ async fn a_late_resume_is_released() {
     backend.on(Op::Acquire).next(Effect::DelayAfter(600 * MS));
     let locks = locks(&backend).with_options(slow_options());
     let error = locks.resume(&ticket).await.unwrap_err();
-    assert!(matches!(error, LockError::Late { .. }), "{error:?}");
+    assert_matches!(error, LockError::Late { .. });
     assert_quiet(&backend, &leaks, CLEAN).await;
     assert_lost(locks.resume(&ticket).await, LossReason::Absent);
 }
@@ -375,7 +377,7 @@ async fn a_resume_of_unknown_outcome_is_released() {
         let ticket = ticket(&backend).await;
         backend.on(Op::Acquire).next(effect.clone());
         let error = locks(&backend).resume(&ticket).await.unwrap_err();
-        assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+        assert_matches!(error, LockError::Unknown { .. });
         assert_quiet(&backend, &leaks, CLEAN + Duration::from_secs(1)).await;
         let mine = backend.calls_of(Op::Acquire).pop().unwrap().owner;
         let releases = backend.calls_of(Op::Release);

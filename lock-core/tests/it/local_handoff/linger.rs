@@ -1,5 +1,7 @@
 //! Leases that linger after their release, for a task that comes back.
 
+use std::assert_matches;
+
 use super::*;
 
 const LINGER: Duration = Duration::from_millis(20);
@@ -342,7 +344,7 @@ async fn a_linger_beyond_the_limits_is_invalid() {
     ] {
         let lock = lock(&backend).with_local_handoff(handoff);
         let error = lock.acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Invalid { .. }), "{error}");
+        assert_matches!(error, LockError::Invalid { .. });
         assert!(error.to_string().contains(advice), "{error}");
     }
     assert!(backend.calls().is_empty());

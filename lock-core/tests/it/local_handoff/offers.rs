@@ -1,6 +1,8 @@
 //! Offers that no waiter accepts: it was dropped, its runtime has ended, or the locks are shut
 //! down.
 
+use std::assert_matches;
+
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -174,7 +176,7 @@ async fn a_shutdown_releases_an_offered_lease() {
     assert!(locks.shutdown().await);
     assert!(is_free(&backend));
     let error = receiving.await.unwrap_err();
-    assert!(matches!(error, LockError::Closed { .. }), "{error:?}");
+    assert_matches!(error, LockError::Closed { .. });
     assert_quiet(&backend, &leaks, CLEAN).await;
 }
 

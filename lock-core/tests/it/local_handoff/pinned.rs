@@ -1,5 +1,7 @@
 //! A pinned entry, on which a write condition depends, never passes to another holder.
 
+use std::assert_matches;
+
 use lock_core::CheckStatement;
 
 use super::exceptions::assert_released_at_the_store;
@@ -16,7 +18,7 @@ fn check_statement(guard: &LockGuard) {
 
 #[track_caller]
 fn assert_unsupported(error: &LockError) {
-    assert!(matches!(error, LockError::Unsupported { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unsupported { .. });
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,7 @@
 //! Taking the lock, and what is left when that fails.
 
+use std::assert_matches;
+
 use super::*;
 use lock_core::{Attempt, BackendError, LockError};
 use lock_testkit::{Effect, LeakCheck, Op, cancel_sweep};
@@ -22,13 +24,13 @@ async fn it_takes_a_majority_of_all_stores() {
                 }
                 Err(error) => {
                     assert!(refusing > count / 2, "{refusing} of {count} refused");
-                    assert!(matches!(
+                    assert_matches!(
                         error,
                         LockError::Backend {
                             transient: true,
                             ..
                         }
-                    ));
+                    );
                     assert!(error.to_string().contains("refused; refused"), "{error}");
                 }
             }
@@ -72,7 +74,7 @@ async fn a_conflict_at_a_majority_is_told_in_every_attempt() {
             call.fail(BackendError::new(kind, "a hash"));
         }
         let error = attempt.await.unwrap().unwrap_err();
-        assert!(matches!(error, LockError::Conflict { .. }), "{error}");
+        assert_matches!(error, LockError::Conflict { .. });
     }
 }
 
@@ -89,7 +91,7 @@ async fn without_answers_of_a_majority_nothing_is_left_behind() {
             store.on(Op::Acquire).next(effect.clone());
         }
         let error = lock_over(&stores).try_acquire().await.unwrap_err();
-        assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+        assert_matches!(error, LockError::Unknown { .. });
         sleep(CLEAN).await;
         assert!(are_free(&stores), "after {effect:?}");
     }

@@ -1,5 +1,7 @@
 //! Requests that reach a store long after their connection broke.
 
+use std::assert_matches;
+
 use super::*;
 use lock_core::LockError;
 use lock_testkit::{Call, Effect, Op};
@@ -52,7 +54,7 @@ async fn a_late_attempt_leaves_the_next_holder_alone_and_ends_within_a_ttl() {
     let stores = stores(3);
     let late = cut_next(&stores, Op::Acquire);
     let error = lock_over(&stores).try_acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unknown { .. });
     let late = late.await.unwrap();
     sleep(TTL).await;
 

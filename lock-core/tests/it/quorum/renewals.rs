@@ -1,5 +1,6 @@
 //! Holding the lock while stores fail and lose entries.
 
+use std::assert_matches;
 use std::collections::HashSet;
 
 use super::*;
@@ -146,7 +147,7 @@ async fn a_release_that_failed_may_still_be_applied() {
         store.on(Op::Release).next(Effect::FailBefore(refused()));
     }
     let error = guard.release().await.unwrap_err();
-    assert!(matches!(error, LockError::Unknown { .. }), "{error:?}");
+    assert_matches!(error, LockError::Unknown { .. });
     sleep(MS).await;
     assert!(are_free(&stores));
 }
@@ -310,10 +311,7 @@ async fn a_renewal_that_needs_a_silent_store_leaves_time_for_the_others() {
         .each_ref()
         .map(|key| RenewRequest::new(key, &owner, TTL, Renew::AtLeast).with_patience(Some(SECOND)));
     let answers = tokio::time::timeout(SECOND - MS, quorum.renew(&batch)).await;
-    assert!(matches!(
-        answers.unwrap()[..],
-        [Err(_), Ok(Ownership::Held)]
-    ));
+    assert_matches!(answers.unwrap()[..], [Err(_), Ok(Ownership::Held)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! Waiting for the lock.
 
+use std::assert_matches;
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ async fn an_attempt_that_is_dropped_after_a_refusal_leaves_the_queue() {
     let request = AcquireRequest::new(&key, &owner, TTL);
     // After this refusal, an attempt begins with one store.
     let refused = quorum.try_acquire(request.without_waiting()).await;
-    assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+    assert_matches!(refused, Ok(Attempt::Busy(_)));
     for store in &stores {
         store.on(Op::Inspect).always(Effect::HangBefore);
     }
@@ -83,13 +84,13 @@ async fn a_repeated_attempt_of_the_holder_is_granted_although_the_gate_refuses()
         let answer = quorum
             .try_acquire(AcquireRequest::new(&key, &owner, TTL))
             .await;
-        assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+        assert_matches!(answer, Ok(Attempt::Granted(_)));
         // Its refusal makes the lock count as contended.
         let other = Owner::fresh(None).unwrap();
         let refused = quorum
             .try_acquire(AcquireRequest::new(&key, &other, TTL))
             .await;
-        assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+        assert_matches!(refused, Ok(Attempt::Busy(_)));
     }
 }
 
@@ -103,11 +104,11 @@ async fn an_attempt_that_the_other_stores_grant_leaves_the_queue() {
     let owner = Owner::fresh(None).unwrap();
     let request = AcquireRequest::new(&key, &owner, TTL);
     let refused = quorum.try_acquire(request.without_waiting()).await;
-    assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+    assert_matches!(refused, Ok(Attempt::Busy(_)));
     guard.release().await.unwrap();
     stores[0].steal("k", 5 * MS);
     let granted = quorum.try_acquire(request).await;
-    assert!(matches!(granted, Ok(Attempt::Granted(_))), "{granted:?}");
+    assert_matches!(granted, Ok(Attempt::Granted(_)));
     sleep(MS).await;
     assert_eq!(count(&stores[0], Op::Leave), 1);
 }
@@ -214,7 +215,7 @@ async fn the_store_with_the_queue_learns_how_long_a_waiter_may_be_silent() {
     // The first refusal makes the next attempt begin with one store.
     for _ in 0..2 {
         let refused = quorum.try_acquire(request).await;
-        assert!(matches!(refused, Ok(Attempt::Busy(_))), "{refused:?}");
+        assert_matches!(refused, Ok(Attempt::Busy(_)));
     }
     assert_eq!(*members[0].1.lock().unwrap(), [17 * SECOND]);
 }

@@ -1,5 +1,6 @@
 //! What callers see of a store's recovery pause.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -256,8 +257,8 @@ async fn a_shutdown_ends_the_sleep() {
     };
     let calls = async { tokio::join!(lock.try_acquire(), lock.acquire(), shutdown) };
     let ((tried, waited, _), took) = timed(calls).await;
-    assert!(matches!(tried, Err(LockError::Closed { .. })));
-    assert!(matches!(waited, Err(LockError::Closed { .. })));
+    assert_matches!(tried, Err(LockError::Closed { .. }));
+    assert_matches!(waited, Err(LockError::Closed { .. }));
     assert!(took < SECOND);
 }
 
@@ -309,7 +310,7 @@ async fn a_repeated_job_runs_after_the_pause() {
     };
     let job = lock.once_per(Per::Day);
     job.repeat(sleep(HOUR), body).await.unwrap();
-    assert!(matches!(starts[..], [at] if at >= LONG), "{starts:?}");
+    assert_matches!(starts[..], [at] if at >= LONG, "{starts:?}");
 }
 
 #[cfg(feature = "calendar")]

@@ -1,5 +1,6 @@
 //! Behind a pooler, a connection has one request in flight.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ async fn try_locks(backend: &PostgresBackend, held: &LockKey, time: Duration) {
     while start.elapsed() < time {
         let me = owner();
         let other = attempt(backend, held, &me).await.unwrap();
-        assert!(matches!(other, Attempt::Busy(_)), "a second holder");
+        assert_matches!(other, Attempt::Busy(_), "a second holder");
         let free = key(me.expose());
         take(backend, &free, &me).await;
         let renewed = renew(backend, &[&free], &me).await.remove(0);

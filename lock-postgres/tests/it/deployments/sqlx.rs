@@ -1,5 +1,7 @@
 //! A backend from a pool of sqlx. This file is compiled once for each version.
 
+use std::assert_matches;
+
 use lock_core::{
     BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks, Ownership, Renew,
     RenewRequest,
@@ -239,7 +241,7 @@ async fn a_checked_transaction_commits_only_under_its_lock() {
         assert!(lock(&backend).try_acquire().await.unwrap_err().is_busy());
         transaction.commit().await.unwrap();
         let error = backend.begin_checked(&pool, &guard).await.unwrap_err();
-        assert!(matches!(error, LockError::Lost { .. }), "{error}");
+        assert_matches!(error, LockError::Lost { .. });
         assert_eq!(server.sql("SELECT balance FROM account"), balance);
         let listens = backend
             .wakeups()

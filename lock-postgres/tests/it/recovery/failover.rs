@@ -1,5 +1,6 @@
 //! The promotion of a standby that lacks the last grants.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -174,7 +175,7 @@ async fn only_attempts_for_new_holders_pause() {
     waiter.park_for = Some(SECOND);
     let others = ["a", "b", "c"].map(key);
     let renewed = renew(&backend, &[&kept], &me).await;
-    assert!(matches!(renewed[..], [Ok(Ownership::Held)]), "{renewed:?}");
+    assert_matches!(renewed[..], [Ok(Ownership::Held)], "{renewed:?}");
 
     // Concurrent attempts are batched.
     let exempt = [request(&note), repair, hand_over];

@@ -1,5 +1,7 @@
 //! The checker finds each kind of violation, and nothing else.
 
+use std::assert_matches;
+
 use super::*;
 use crate::doubles::scripted::Scripted;
 use lock_core::Locks;
@@ -124,11 +126,8 @@ fn a_writer_needs_a_greater_token_than_the_readers_before_it() {
     );
     for limits in [[UNLIMITED, 1], [1, UNLIMITED]] {
         let found = |later| check_with_limits(&[(&earlier, limits[0]), (later, limits[1])]);
-        assert!(matches!(
-            found(&equal)[..],
-            [Violation::DuplicateToken { .. }]
-        ));
-        assert!(matches!(found(&lower)[..], [Violation::TokenFell { .. }]));
+        assert_matches!(found(&equal)[..], [Violation::DuplicateToken { .. }]);
+        assert_matches!(found(&lower)[..], [Violation::TokenFell { .. }]);
     }
 }
 

@@ -3,6 +3,7 @@
 mod connections;
 mod faults;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use lock_core::Moment;
@@ -32,7 +33,7 @@ impl Client {
     async fn sees(&mut self, text: &str) {
         let mut seen = vec![0; text.len()];
         let read = timeout(LONG, self.0.read_exact(&mut seen)).await;
-        assert!(matches!(read, Ok(Ok(_))), "{read:?} instead of {text:?}");
+        assert_matches!(read, Ok(Ok(_)), "{read:?} instead of {text:?}");
         assert_eq!(String::from_utf8_lossy(&seen), text);
     }
 
@@ -43,7 +44,7 @@ impl Client {
 
     async fn sees_the_end(&mut self) {
         let read = timeout(LONG, self.0.read_u8()).await;
-        assert!(matches!(read, Ok(Err(_))), "{read:?}");
+        assert_matches!(read, Ok(Err(_)));
     }
 }
 

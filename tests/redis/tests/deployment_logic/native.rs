@@ -1,5 +1,6 @@
 //! Locks without scripts: on Valkey, and with the name that Redis has for the command.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use lock_core::ForceRelease;
@@ -167,7 +168,7 @@ async fn no_script_is_ever_sent() {
     assert!(lock.status().await.unwrap().is_some());
     for refused in [guard.extend(SECOND).await, guard.renew_for(SECOND).await] {
         let error = refused.unwrap_err();
-        assert!(matches!(error, LockError::Unsupported { .. }), "{error}");
+        assert_matches!(error, LockError::Unsupported { .. });
     }
     guard.release().await.unwrap();
     // The reason is known although nothing else is known of the new holder.

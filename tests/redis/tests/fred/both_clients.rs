@@ -1,5 +1,6 @@
 //! Clients of lock-redis and lock-fred exclude and wake each other.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use lock_core::Ticket;
@@ -91,7 +92,7 @@ async fn a_ticket_of_one_is_resumed_by_the_other_once() {
         let guard = there.resume(&ticket).await.unwrap();
         assert!(token(&guard) > first);
         let error = here.resume(&ticket).await.unwrap_err();
-        assert!(matches!(error, LockError::Lost { .. }), "{error}");
+        assert_matches!(error, LockError::Lost { .. });
         guard.release().await.unwrap();
     }
 }

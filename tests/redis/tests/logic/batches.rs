@@ -1,6 +1,7 @@
 //! Attempts and releases that are ready at the same time: they share a request, and each has its
 //! own response.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::slice;
 
@@ -167,10 +168,7 @@ async fn a_lock_that_is_twice_in_a_batch_is_released_once() {
     let (mine, keys) = (owner(), ["first", "twice", "twice"].map(key));
     take_all(&backend, &keys[..2], &mine).await;
     let released = release_all(&backend, &keys, &mine).await;
-    assert!(matches!(
-        released[1..],
-        [Ok(Ownership::Held), Ok(Ownership::Absent)]
-    ));
+    assert_matches!(released[1..], [Ok(Ownership::Held), Ok(Ownership::Absent)]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,5 +1,7 @@
 //! Servers that may evict locks.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::ForceRelease as _;
 use lock_core::Per;
@@ -376,12 +378,12 @@ async fn an_evicted_lock_is_lost_at_its_next_renewal() {
     })
     .await;
     assert_eq!(soon("the loss", guard.lost()).await, LossReason::Absent);
-    assert!(matches!(
+    assert_matches!(
         guard.release().await,
         Err(LockError::Lost {
             reason: LossReason::Absent,
             ..
         })
-    ));
+    );
     assert!(!exists(&server, "k"));
 }

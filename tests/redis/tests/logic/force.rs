@@ -1,5 +1,7 @@
 //! Which values a forced release deletes.
 
+use std::assert_matches;
+
 use lock_core::ForceRelease;
 use lock_core::backend::BackendErrorCause;
 use lock_core::backend::force::{ForceCondition, ForceOutcome};
@@ -44,7 +46,7 @@ async fn a_string_that_is_not_our_entry_is_deleted_only_on_request() {
         assert_eq!(server.cli(&["DBSIZE"]).integer(), 1, "nothing was changed");
 
         let outcome = operator.force_release_if(&key("k"), &insisting).await;
-        assert!(matches!(outcome, Ok(ForceOutcome::Released(_))));
+        assert_matches!(outcome, Ok(ForceOutcome::Released(_)));
         assert!(!exists(&server, "k"));
         server.cli(&["FLUSHALL"]);
     }

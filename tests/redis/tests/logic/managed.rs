@@ -2,6 +2,8 @@
 
 mod sharded;
 
+use std::assert_matches;
+
 use lock_core::ForceRelease as _;
 use lock_core::backend::force::{Finding, Verdict};
 
@@ -282,7 +284,7 @@ async fn native_commands_are_tried_until_one_is_available() {
         let backend = builder.connect().await.unwrap().without_wakeups();
         let (key, mine) = (key("k"), owner());
         let answer = attempt(&backend, &key, &mine).await.unwrap();
-        assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}");
+        assert_matches!(answer, Attempt::Granted(_));
         still_held(backend.release(&key, &mine).await);
         assert_eq!(delete.count(), 2);
         // A release without a wake-up sends nothing for it.

@@ -1,5 +1,7 @@
 //! Concurrent reads: they share a request, and each has its own response.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::{ForceRelease as _, Holder, Per, Period};
 
@@ -133,8 +135,8 @@ async fn a_read_joins_no_batch_that_was_sent_before_it_began() {
         tokio::join!(read(), open).0
     };
     let (earlier, later) = tokio::join!(read(), later);
-    assert!(matches!(earlier[..], [Ok(None), Ok(None)]), "{earlier:?}");
-    assert!(matches!(later[..], [Ok(None), Ok(Some(_))]), "{later:?}");
+    assert_matches!(earlier[..], [Ok(None), Ok(None)], "{earlier:?}");
+    assert_matches!(later[..], [Ok(None), Ok(Some(_))], "{later:?}");
 }
 
 #[tokio::test]

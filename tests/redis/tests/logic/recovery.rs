@@ -1,6 +1,8 @@
 //! The recovery pause: what it costs, and what it stops. The tests that wait for its end are in the
 //! targets `full`.
 
+use std::assert_matches;
+
 use futures_util::future::join_all;
 use lock_core::ForceRelease as _;
 use lock_core::backend::force::Verdict;
@@ -93,7 +95,7 @@ async fn a_restart_stops_only_new_locks_of_the_prefixes_that_were_in_use() {
     let answers = join_all(requests.map(|request| rival.try_acquire(request))).await;
     for (key, answer) in keys.iter().zip(answers) {
         if key.prefix() == "unused:" {
-            assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+            assert_matches!(answer, Ok(Attempt::Granted(_)));
         } else {
             assert!(answer.unwrap_err().pause_left() > Some(BRIEF), "{key}");
             assert!(!exists(&server, key.as_str()), "{key}");

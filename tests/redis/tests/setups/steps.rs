@@ -1,5 +1,6 @@
 //! What the tests of several deployments do: slots move, servers fail, and users lack permissions.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -44,7 +45,7 @@ pub fn slot_to_move(cluster: &RedisCluster, key: &str) -> (u16, usize) {
 /// Acquires the lock, which must be free. The grant needs no fencing token.
 pub async fn acquire(backend: &Backend, key: &LockKey, owner: &Owner) {
     let answer = attempt(backend, key, owner).await;
-    assert!(matches!(answer, Ok(Attempt::Granted(_))), "{answer:?}");
+    assert_matches!(answer, Ok(Attempt::Granted(_)));
 }
 
 /// Renews all locks with one call.
@@ -87,7 +88,7 @@ pub async fn move_held_locks(
         all_are_held(backend, keys, mine).await;
         for key in keys {
             match attempt(other, key, &owner()).await {
-                Ok(answer) => assert!(matches!(answer, Attempt::Busy(_)), "{key}: {answer:?}"),
+                Ok(answer) => assert_matches!(answer, Attempt::Busy(_), "{key}: {answer:?}"),
                 // A script needs the lock and its counter, which may be on two nodes.
                 Err(error) => {
                     assert!(other.capabilities().fencing, "{error}");
@@ -119,7 +120,7 @@ pub async fn locks_move_with_their_slot(cluster: &RedisCluster, clients: [&Backe
     let (slot, to) = move_held_locks(cluster, clients, &keys, &mine).await;
     // A free lock. Neither node has its counter.
     match attempt(backend, &key("{m}:free"), &mine).await {
-        Ok(answer) => assert!(matches!(answer, Attempt::Granted(_)), "{answer:?}"),
+        Ok(answer) => assert_matches!(answer, Attempt::Granted(_)),
         Err(error) => assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}"),
     }
     still_held(backend.release(&keys[0], &mine).await);
@@ -157,7 +158,7 @@ pub async fn stay_held_while_their_slot_moves(cluster: RedisCluster, backend: &B
     });
     let is_held = |answer: Result<Ownership, BackendError>| {
         let answer = unless_delayed(answer);
-        assert!(matches!(answer, None | Some(Ownership::Held)), "{answer:?}");
+        assert_matches!(answer, None | Some(Ownership::Held));
     };
     let (mut rounds, mut released) = (0, 0);
     eventually("six moves and three releases", async || {

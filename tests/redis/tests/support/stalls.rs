@@ -1,5 +1,7 @@
 //! Tests of real time limits, which a stall of the machine can exceed.
 
+use std::assert_matches;
+
 use lock_core::BackendErrorKind::{Transient, Unknown};
 use lock_testkit::stall;
 
@@ -13,7 +15,7 @@ pub struct Late(String);
 
 impl From<BackendError> for Late {
     fn from(error: BackendError) -> Self {
-        assert!(matches!(error.kind(), Transient | Unknown), "{error}");
+        assert_matches!(error.kind(), Transient | Unknown, "{error}");
         Self(error.to_string())
     }
 }

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use super::*;
 
 const PAUSE: RecoveryPause = RecoveryPause::new(Duration::from_secs(30));
@@ -59,7 +61,7 @@ fn a_server_without_a_recent_predecessor_waits_only_for_reports() {
 fn no_wait_is_longer_than_the_setting() {
     let short = RecoveryPause::new(Duration::from_secs(1));
     for ages in [[Some(1), Some(0), None], [None, Some(0), None]] {
-        assert!(matches!(wait(short, 0, ages), Some((1, _))));
+        assert_matches!(wait(short, 0, ages), Some((1, _)));
         assert_eq!(wait(RecoveryPause::OFF, 0, ages), None);
     }
 }

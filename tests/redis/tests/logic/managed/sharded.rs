@@ -1,5 +1,6 @@
 //! One address for several servers that know nothing of each other, as with Envoy and twemproxy.
 
+use std::assert_matches;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
 
@@ -245,7 +246,7 @@ async fn holding(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
         take(&backend, renewal.key, renewal.owner).await;
         // This loads the script.
         let answers = backend.renew(std::slice::from_ref(renewal)).await;
-        assert!(matches!(answers[..], [Ok(Ownership::Held)]), "{answers:?}");
+        assert_matches!(answers[..], [Ok(Ownership::Held)], "{answers:?}");
     }
     backend
 }
@@ -282,7 +283,7 @@ async fn a_lock_that_is_asked_again_in_vain_does_not_cost_the_others_their_answe
     let alone = alone.action(Action::stall_replies());
     let renewed = soon("an answer", backend.renew(&renewals));
     let (answers, _) = tokio::join!(renewed, alone.reach(1));
-    assert!(matches!(answers[0], Ok(Ownership::Held)), "{answers:?}");
+    assert_matches!(answers[0], Ok(Ownership::Held), "{answers:?}");
     assert!(answers[1].as_ref().unwrap_err().may_have_been_applied());
 }
 
@@ -301,7 +302,7 @@ async fn a_renewal_that_failed_in_its_script_stays_unknown_if_the_next_request_i
     let alone = alone.action(Action::replace_reply("-OOM no memory\r\n"));
     let answers = soon("an answer", backend.renew(&renewals)).await;
     assert!(alone.count() > 0);
-    assert!(matches!(answers[0], Ok(Ownership::Held)), "{answers:?}");
+    assert_matches!(answers[0], Ok(Ownership::Held), "{answers:?}");
     assert!(answers[1].as_ref().unwrap_err().may_have_been_applied());
 }
 
@@ -319,8 +320,9 @@ async fn renewals_are_not_given_up_while_none_of_them_has_an_answer() {
         sleep(SECOND).await;
         gate.open();
     });
-    assert!(
-        matches!(answers[..], [Ok(Ownership::Held), Ok(Ownership::Held)]),
+    assert_matches!(
+        answers[..],
+        [Ok(Ownership::Held), Ok(Ownership::Held)],
         "{answers:?}"
     );
 }

@@ -1,5 +1,7 @@
 //! Waiters that have left, died or frozen delay no other waiter for long.
 
+use std::assert_matches;
+
 use super::*;
 
 /// A late copy of an attempt puts it back into the queue.
@@ -95,11 +97,11 @@ async fn a_waiter_that_no_server_counts_delays_no_other_one_and_is_served() {
         let request = AcquireRequest::new(&key, owner, TTL).with_place(place.as_ref());
         uncounted.try_acquire(request).await.unwrap()
     };
-    assert!(matches!(again(&owner()).await, Attempt::Busy(_)));
+    assert_matches!(again(&owner()).await, Attempt::Busy(_));
     let mut next = Waiter::enter(&backend, &key).await;
     holder.release(&key, &mine).await.unwrap();
     next.take_turn().await;
-    assert!(matches!(again(&owner()).await, Attempt::Granted(_)));
+    assert_matches!(again(&owner()).await, Attempt::Granted(_));
 }
 
 /// One request removes no more of them.

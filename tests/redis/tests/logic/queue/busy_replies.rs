@@ -1,6 +1,8 @@
 //! `acquire_busy.lua` replies to a waiter that asks for one token, and `acquire.lua` to a waiter
 //! that asks for more. Both must agree.
 
+use std::assert_matches;
+
 use lock_core::backend::Busy;
 
 use super::*;
@@ -93,5 +95,5 @@ async fn a_removed_waiter_stays_ahead_of_a_later_one_that_was_woken() {
     first.leave().await;
     still_held(backend.release(&key, &mine).await);
     let reply = first.attempt(&owner()).await;
-    assert!(matches!(reply, Ok(Attempt::Granted(_))), "{reply:?}");
+    assert_matches!(reply, Ok(Attempt::Granted(_)));
 }

@@ -1,5 +1,7 @@
 //! Parked attempts: a release grants the lock to the next waiter.
 
+use std::assert_matches;
+
 use tokio::task::JoinSet;
 
 use super::*;
@@ -29,10 +31,7 @@ impl Called {
         // No window for older versions is due.
         server.cli(&["ZADD", QUEUE, "1e14", "window"]);
         still_held(one.release(&key, &earlier).await);
-        assert!(matches!(
-            first.attempt(&holder).await,
-            Ok(Attempt::Granted(_))
-        ));
+        assert_matches!(first.attempt(&holder).await, Ok(Attempt::Granted(_)));
         soon("the call", second.wakeup.notified()).await;
         let next = Owner::fresh(Some("two words")).unwrap();
         Self {

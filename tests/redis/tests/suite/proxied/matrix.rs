@@ -1,6 +1,7 @@
 //! Every command with every fault: the outcome that the caller gets is true, at most one client
 //! holds the lock, and no entry outlives its ttl.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures_util::future::join_all;
@@ -210,7 +211,7 @@ impl Field {
                 let released = guard.release().await.map(drop);
                 self.check(&released, &[Outcome::Done, Outcome::Unknown]);
             }
-            Err(error) => assert!(matches!(error, LockError::Lost { .. }), "{error}"),
+            Err(error) => assert_matches!(error, LockError::Lost { .. }),
         }
         met
     }

@@ -1,6 +1,7 @@
 //! The counted starts of a job: a shared lock under a helper key, with a holder for each start.
 //! Its label is `started PER NAME TIME LIMIT LABEL`.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::{JobFailure, LockError};
@@ -39,7 +40,7 @@ async fn a_stored_start_counts_only_for_its_own_period() {
     let job = lock.once_in(day()).with_max_starts(3);
     job.acquire().await.unwrap().unwrap().failed().await;
     let error = job.acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::TooManyStarts { .. }), "{error}");
+    assert_matches!(error, LockError::TooManyStarts { .. });
 }
 
 #[tokio::test(start_paused = true)]
