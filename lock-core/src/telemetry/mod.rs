@@ -367,6 +367,16 @@ pub(crate) fn reclaimed(key: &LockKey, names_key: bool) {
     });
 }
 
+/// The request for a missing entry has failed. The holder's own error names only the missing entry.
+pub(crate) fn reclaim_failed(error: &BackendError, keys: Keys<'_>) {
+    let report = Report {
+        message: "cannot reclaim a lock whose entry is missing, so the lock is lost",
+        reason: Some(keys.store_cause(error)),
+        ..Report::default()
+    };
+    report.send();
+}
+
 /// The deadline of a held lock is capped, because a request to shorten it may still reach the
 /// store.
 pub(crate) fn renewals_end() {

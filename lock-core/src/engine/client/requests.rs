@@ -230,10 +230,14 @@ impl StoreClient {
         self.send("release", self.backend.release(key, owner), budget)
     }
 
-    /// Asks for an entry that the store has lost. Returns whether the owner has the lock.
-    pub(crate) async fn reclaim(&self, request: ReclaimRequest<'_>, budget: Budget) -> bool {
-        let outcome = self.send("reclaim", self.backend.reclaim(request), budget);
-        matches!(outcome.await, Outcome::Answered(Ownership::Held))
+    /// Asks for an entry that the store has lost.
+    pub(crate) async fn reclaim(
+        &self,
+        request: ReclaimRequest<'_>,
+        budget: Budget,
+    ) -> Outcome<Ownership> {
+        self.send("reclaim", self.backend.reclaim(request), budget)
+            .await
     }
 
     /// Applies the limit on concurrent requests to a read. Waits at most `time_to_spare` for a free

@@ -14,6 +14,7 @@ use crate::backend::{Ownership, ReclaimRequest};
 use crate::engine::client::{Budget, Outcome};
 use crate::runtime::clock::Moment;
 use crate::telemetry;
+use crate::telemetry::cause::Keys;
 use crate::types::error::BackendError;
 
 impl Lease {
@@ -116,9 +117,12 @@ impl Lease {
 
     async fn ask_store(&self, request: ReclaimRequest<'_>, budget: Budget) -> bool {
         let budget = budget.for_lock(self.options.timeouts());
-        let is_held = self.store().reclaim(request, budget).await;
+        let outcome = self.store().reclaim(request, budget).await;
+        let is_held = matches!(outcome, Outcome::Answered(Ownership::Held));
         if is_held {
             telemetry::reclaimed(&self.key, self.options.names_key());
+        } else if let Some(error) = outcome.error() {
+            telemetry::reclaim_failed(error, Keys::of(&self.key, self.options.names_key()));
         }
         is_held
     }

@@ -10,7 +10,7 @@ use lock_core::{
     LockKey, Locks, LossReason, Moment, Owner, Ownership, RenewRequest, RenewalPolicy, Wakeups,
 };
 use lock_testkit::HonestStore;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::common::*;
 
@@ -35,6 +35,17 @@ struct State {
     fails_after_reclaim: bool,
     /// Whether a reclaim reports success, and restores nothing.
     pretends: bool,
+    reply: Reply,
+}
+
+/// What happens to the reply of a reclaim that the store has applied.
+#[derive(Debug, Clone, Copy, Default)]
+enum Reply {
+    #[default]
+    Arrives,
+    IsLate,
+    IsLost,
+    NeverComes,
 }
 
 impl Restarting {
@@ -117,6 +128,13 @@ impl LockBackend for Restarting {
             self.inner
                 .try_acquire(entry.with_at_most(request.at_most))
                 .await?;
+        }
+        let reply = self.state().reply;
+        match reply {
+            Reply::Arrives => {}
+            Reply::IsLate => sleep(SECOND).await,
+            Reply::IsLost => return Err(BackendError::unknown("the connection was reset")),
+            Reply::NeverComes => std::future::pending().await,
         }
         Ok(Ownership::Held)
     }
@@ -235,6 +253,50 @@ async fn a_holder_learns_immediately_that_it_cannot_reclaim() {
         assert!(!guard.is_held());
         assert_eq!(store.state().reclaims.len(), reclaims);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reclaim_without_a_reply_is_a_loss_and_its_entry_ends_with_the_pause() {
+    for reply in [Reply::IsLost, Reply::NeverComes] {
+        let store = Restarting::default();
+        store.state().reply = reply;
+        let guard = store.lock().acquire().await.unwrap();
+        store.restart().await;
+        let (_, took) = timed(guard.lost()).await;
+        assert!(took < PAUSE, "{reply:?}: {took:?}");
+        sleep(PAUSE - took).await;
+        assert_eq!(store.entry_time_left().await, None, "{reply:?}");
+        assert_eq!(store.state().reclaims.len(), 1, "{reply:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guard_that_ends_during_its_reclaim_leaves_no_entry() {
+    for is_dropped in [false, true] {
+        let store = Restarting::default();
+        store.state().reply = Reply::IsLate;
+        let guard = store.lock().acquire().await.unwrap();
+        store.restart().await;
+        if is_dropped {
+            drop(guard);
+        } else {
+            guard.release().await.unwrap();
+        }
+        sleep(2 * SECOND).await;
+        assert_eq!(store.entry_time_left().await, None);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_that_is_dropped_during_its_reclaim_costs_no_lock() {
+    let store = Restarting::default();
+    store.state().reply = Reply::IsLate;
+    let guard = store.lock().acquire().await.unwrap();
+    store.lose_entry();
+    assert!(timeout(SECOND / 2, guard.extend(SECOND)).await.is_err());
+    sleep(LONG_TTL).await;
+    guard.release().await.unwrap();
+    assert_eq!(store.state().reclaims, [(1, false)]);
 }
 
 #[tokio::test(start_paused = true)]
