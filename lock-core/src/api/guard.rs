@@ -452,10 +452,15 @@ impl LockGuard {
     pub(crate) fn count_work(&self) -> Option<Work> {
         let store = self.lease.store();
         let is_nested = || self.work.get().is_some() || InBody::is_entered();
-        if store.admits_only_nested_work.load(Ordering::SeqCst) && !is_nested() {
+        if store
+            .workload
+            .admits_only_nested_work
+            .load(Ordering::SeqCst)
+            && !is_nested()
+        {
             return None;
         }
-        Call::begin(Arc::clone(&store.work))
+        Call::begin(Arc::clone(&store.workload.bodies))
     }
 
     /// The error for work that a stop has refused.

@@ -272,13 +272,21 @@ impl Locks {
     /// ```
     pub async fn shutdown(&self) -> bool {
         let store = &self.context.store;
-        if store.work.idle().now_or_never().is_none() {
-            store.has_cancelled_work.store(true, Ordering::SeqCst);
+        if store.workload.bodies.idle().now_or_never().is_none() {
+            store
+                .workload
+                .has_cancelled_work
+                .store(true, Ordering::SeqCst);
         }
         let done = pin!(async {
             let closing = CloseOnDrop(&self.context);
             // No body is polled from now on, so none can succeed after its lock was released.
-            let polls = pin!(store.job_polls.shut_down(|| store.stopping.close(|| {})));
+            let polls = pin!(
+                store
+                    .workload
+                    .job_polls
+                    .shut_down(|| store.workload.stopping.close(|| {}))
+            );
             let have_ended = timer::timeout(JOB_POLL_LIMIT, polls).await.is_some();
             drop(closing);
             store.drained().await;
@@ -291,7 +299,12 @@ impl Locks {
 
     /// Whether a job has succeeded, but its success is not yet recorded for long enough.
     pub(crate) fn has_unrecorded_job(&self) -> bool {
-        self.context.store.unrecorded_jobs.load(Ordering::SeqCst) > 0
+        self.context
+            .store
+            .workload
+            .unrecorded_jobs
+            .load(Ordering::SeqCst)
+            > 0
     }
 
     /// Releases the lingering leases. Then waits up to `limit` until no request is in flight, and

@@ -90,7 +90,7 @@ impl LockGuard {
         let key = self.key().clone();
         let lease = self.lease();
         let runtime = Handle::try_current().unwrap_or_else(|_| lease.spawner().runtime().clone());
-        let counted = Call::new(Arc::clone(&lease.store().spawned));
+        let counted = Call::new(Arc::clone(&lease.store().workload.spawned));
         if let Err(refusal) = self.begin_work() {
             return Either::Left(refuse(Arc::clone(lease.store()), refusal));
         }
@@ -123,7 +123,10 @@ fn refuse<T>(
     refusal: LockError,
 ) -> impl Future<Output = Result<T, LockError>> {
     let unreceived = DropGuard::new(store, |store| {
-        store.has_cancelled_work.store(true, Ordering::SeqCst);
+        store
+            .workload
+            .has_cancelled_work
+            .store(true, Ordering::SeqCst);
         telemetry::spawned_work_refused();
     });
     async move {
@@ -157,7 +160,7 @@ impl Locks {
     ///
     /// Dropping the future has no effect.
     pub async fn drain(&self, limit: Duration) -> bool {
-        let idle = pin!(self.context.store.spawned.idle());
+        let idle = pin!(self.context.store.workload.spawned.idle());
         timer::timeout(limit, idle).await.is_some()
     }
 }

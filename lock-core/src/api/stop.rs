@@ -55,7 +55,7 @@ impl Locks {
     /// ```
     #[doc(alias = "graceful")]
     pub async fn stop(&self, limit: Duration) -> bool {
-        self.context.store.stopping.close(|| {});
+        self.context.store.workload.stopping.close(|| {});
         let locks = self.clone();
         let stop = async move {
             let has_finished = locks.finish_work(limit).await;
@@ -64,6 +64,7 @@ impl Locks {
             let has_cancelled = locks
                 .context
                 .store
+                .workload
                 .has_cancelled_work
                 .load(Ordering::SeqCst);
             has_finished && is_released && !has_cancelled
@@ -80,14 +81,17 @@ impl Locks {
         let store = &self.context.store;
         let mut finished = pin!(async {
             // This includes a job that is still trying to record its success.
-            store.spawned.idle().await;
-            store.work.close_when_idle().await;
+            store.workload.spawned.idle().await;
+            store.workload.bodies.close_when_idle().await;
         });
         let half = divide(limit, 2);
         if timer::timeout(half, finished.as_mut()).await.is_some() {
             return true;
         }
-        store.admits_only_nested_work.store(true, Ordering::SeqCst);
+        store
+            .workload
+            .admits_only_nested_work
+            .store(true, Ordering::SeqCst);
         timer::timeout(half, finished).await.is_some()
     }
 }

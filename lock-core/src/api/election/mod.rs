@@ -238,7 +238,7 @@ impl Election {
 
     /// Closed by a graceful stop, after which no term begins.
     fn stopping(&self) -> &InFlight {
-        &self.lock.store().stopping
+        &self.lock.store().workload.stopping
     }
 
     /// Leaves the list after a stop, and waits for the shutdown. If a standby's call returned

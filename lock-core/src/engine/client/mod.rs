@@ -14,11 +14,12 @@
 //! | `rejection_timer.rs` | how long a waiting caller retries after permanent errors |
 //! | `abandoned.rs` | the attempts that the store may still apply |
 //! | `pending.rs` | lets the next attempt wait for a release of the same lock |
+//! | `workload.rs` | the application's bodies and jobs, for which a stop waits |
 
 use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::backend::{Capabilities, Holders, LockBackend, Ownership, UNLIMITED, Wakeups};
@@ -39,6 +40,7 @@ mod rejection_timer;
 mod requests;
 mod slowness;
 mod window;
+mod workload;
 
 use abandoned::AbandonedAttempts;
 pub(crate) use outcome::Outcome;
@@ -53,6 +55,7 @@ pub(crate) use requests::{Budget, ReadBudget};
 use slowness::Slowness;
 use window::Window;
 pub(crate) use window::{RequestPermit, needs_permit};
+use workload::Workload;
 
 /// A shutdown wakes all waiters, so that they leave the store's queue. This is how long it waits
 /// for them to do so. The limit is needed because the application may never poll their futures
@@ -81,32 +84,9 @@ pub(crate) struct StoreClient {
     pub(crate) abandoned: AbandonedAttempts,
     slowness: Slowness,
     window: Window,
-    /// Counts the scheduled jobs whose future is being polled right now, or has just completed. A
-    /// shutdown stops polling the jobs, and waits for this count to reach zero before it releases
-    /// any lock, so that no job succeeds after its lock was released.
-    pub(crate) job_polls: Arc<InFlight>,
-    /// Counts the work in progress that `Locks::drain` waits for: the tasks started by
-    /// `LockGuard::spawn`, and the current runs of jobs started by `OncePer::spawn`.
-    pub(crate) spawned: Arc<InFlight>,
-    /// Counts the bodies and the runs of jobs that `Locks::stop` waits for.
-    pub(crate) work: Arc<InFlight>,
-    /// Set in the second half of a stop, in which only running bodies may start further work.
-    pub(crate) admits_only_nested_work: AtomicBool,
-    /// Whether a shutdown has begun while such work was running, or a stop has refused work without
-    /// its caller noticing.
-    pub(crate) has_cancelled_work: AtomicBool,
-    /// Closed when `Locks::stop` or a shutdown begins. It stops the jobs and the standbys.
-    pub(crate) stopping: InFlight,
+    pub(crate) workload: Workload,
     /// Counts the places that this process's waiters have in the store's queue.
     pub(crate) places: Arc<InFlight>,
-    /// The number of jobs that have succeeded but may run again, because the store entry that
-    /// records the success has not been written, or would expire too early.
-    pub(crate) unrecorded_jobs: AtomicUsize,
-    /// The entries that wrongly record a scheduled job as started. This process wrote them, but
-    /// then did not start the job. It has tried to delete them, but the store may still have them,
-    /// so they are no proof that the job has run.
-    #[cfg(feature = "calendar")]
-    pub(crate) taken_back_notes: AbandonedAttempts,
     has_accepted: AtomicBool,
     in_flight: InFlight,
 }
@@ -124,16 +104,8 @@ impl StoreClient {
             abandoned: AbandonedAttempts::default(),
             slowness: Slowness::default(),
             window: Window::new(),
-            job_polls: Arc::default(),
-            spawned: Arc::default(),
-            work: Arc::default(),
-            admits_only_nested_work: AtomicBool::new(false),
-            has_cancelled_work: AtomicBool::new(false),
-            stopping: InFlight::default(),
+            workload: Workload::default(),
             places: Arc::default(),
-            unrecorded_jobs: AtomicUsize::new(0),
-            #[cfg(feature = "calendar")]
-            taken_back_notes: AbandonedAttempts::default(),
             has_accepted: AtomicBool::new(false),
             in_flight: InFlight::default(),
         }

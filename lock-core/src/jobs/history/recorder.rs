@@ -74,7 +74,10 @@ impl Recorder {
     /// Why the run has failed, if its lock has ended; otherwise `cause`.
     pub(crate) fn loss_or(&self, cause: JobFailure) -> JobFailure {
         match self.lease.check() {
-            Ok(_) if self.lease.store().job_polls.is_closed() && cause != JobFailure::Panic => {
+            Ok(_)
+                if self.lease.store().workload.job_polls.is_closed()
+                    && cause != JobFailure::Panic =>
+            {
                 JobFailure::Cancelled
             }
             Ok(_) | Err(LossReason::Released) => cause,

@@ -265,12 +265,12 @@ impl DistributedLock {
     async fn release_taken_back(&self, key: &str) -> Result<bool, LockError> {
         let (note, store) = (self.note(key)?, self.store());
         let timeouts = ResolvedOptions::new(self.options())?.timeouts();
-        let owners = store.taken_back_notes.owners_of(note.key());
+        let owners = store.workload.taken_back_notes.owners_of(note.key());
         for owner in &owners {
             let budget = Budget::of(store.adaptive_timeout(timeouts));
             let outcome = store.release(note.key(), owner, budget).await;
             outcome.into_result(self.key())?;
-            store.taken_back_notes.remove(owner);
+            store.workload.taken_back_notes.remove(owner);
         }
         Ok(!owners.is_empty())
     }

@@ -93,12 +93,12 @@ impl NoteWriter {
         }
         let (mut writer, store) = (self.clone(), Arc::clone(&self.note.context.store));
         let count = usize::from(self.state != JobState::Failed);
-        store.unrecorded_jobs.fetch_add(count, SeqCst);
+        store.workload.unrecorded_jobs.fetch_add(count, SeqCst);
         let schedule = self.note.context.schedule(self.job.key())?;
         schedule.runtime().spawn(boxed(async move {
             let steps = boxed(writer.repeat_steps(Moment::now().after(MAX_TTL)));
             if let Some(Ok(())) = store.unless_closed(steps).await {
-                store.unrecorded_jobs.fetch_sub(count, SeqCst);
+                store.workload.unrecorded_jobs.fetch_sub(count, SeqCst);
             }
         }));
         Ok(())
@@ -141,7 +141,7 @@ impl NoteWriter {
         if let (Some(owner), Ok(schedule)) = (self.owner.take(), context.schedule(key)) {
             // The counted starts have this state too, but they are shared locks.
             if self.state == JobState::Started && self.note.at_most == 1 {
-                context.store.taken_back_notes.add(key, &owner);
+                context.store.workload.taken_back_notes.add(key, &owner);
             }
             let end = Moment::now().after(self.period.time_to_remember().min(MAX_TTL));
             drop(CleanupGuard::for_attempt(
@@ -295,6 +295,7 @@ impl Job for LastTry {
             self.writer
                 .note
                 .store()
+                .workload
                 .unrecorded_jobs
                 .fetch_sub(1, SeqCst);
         }

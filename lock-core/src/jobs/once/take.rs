@@ -207,7 +207,7 @@ impl OncePer {
         // If this process was paused for a long time, the note of a success may have expired.
         check_not_over(&period)?;
         guard.begin_work()?;
-        if self.lock.store().job_polls.is_closed() {
+        if self.lock.store().workload.job_polls.is_closed() {
             let key = self.lock.key().clone();
             return Err(LockError::Closed { key });
         }

@@ -106,7 +106,7 @@ impl PeriodGuard {
     /// # }
     /// ```
     pub async fn stopped(&self) -> LockError {
-        let stopping = self.run.lock.store().stopping.closed();
+        let stopping = self.run.lock.store().workload.stopping.closed();
         select(pin!(self.stop.sent()), pin!(stopping)).await;
         self.report_stop()
     }
@@ -132,7 +132,7 @@ impl PeriodGuard {
     /// # Ok(()) }
     /// ```
     pub fn check_stop(&self) -> Result<(), LockError> {
-        if self.stop.is_sent() || self.run.lock.store().stopping.is_closed() {
+        if self.stop.is_sent() || self.run.lock.store().workload.stopping.is_closed() {
             return Err(self.report_stop());
         }
         Ok(())
@@ -295,7 +295,8 @@ impl PeriodGuard {
     ) -> Result<F::Output, LockError> {
         let mut body = pin!(self.run_until_lost(body));
         poll_fn(|context| {
-            let Some(poll) = Call::begin(Arc::clone(&self.run.lock.store().job_polls)) else {
+            let Some(poll) = Call::begin(Arc::clone(&self.run.lock.store().workload.job_polls))
+            else {
                 return Poll::Ready(Err(LockError::lost(self.key(), LossReason::ShutDown)));
             };
             let polled = body.as_mut().poll(context);

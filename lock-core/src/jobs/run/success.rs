@@ -97,7 +97,10 @@ impl Job for Success {
         let released = self.lock.release().await;
         let store = self.run.lock.store();
         if recorded.is_err() && store.is_closed() {
-            store.unrecorded_jobs.fetch_add(1, Ordering::SeqCst);
+            store
+                .workload
+                .unrecorded_jobs
+                .fetch_add(1, Ordering::SeqCst);
         }
         Failures {
             run: Arc::clone(&self.run),

@@ -100,7 +100,7 @@ impl Repeater {
     pub(super) fn or_shutdown<S: Future>(&self, stop: S) -> impl Future<Output = ()> + use<S> {
         let store = Arc::clone(&self.job.lock.context.store);
         maybe_done(async move {
-            select(pin!(stop), pin!(store.stopping.closed())).await;
+            select(pin!(stop), pin!(store.workload.stopping.closed())).await;
         })
     }
 
@@ -359,7 +359,7 @@ impl Repeater {
             let (guard, room) = taken?;
             // Register the run before checking `stop`, so that a `drain` after a stop either sees
             // the run, or there is no run.
-            let spawned = &job.lock.store().spawned;
+            let spawned = &job.lock.store().workload.spawned;
             let drained = self.is_spawned.then(|| Call::new(Arc::clone(spawned)));
             if stop.now_or_never().is_some() {
                 return Err(NoRun::Stopped);

@@ -46,7 +46,11 @@ impl Unsettled {
     }
 
     pub(super) fn add_success(&mut self, job: &OncePer, period: Period, drained: Drained) {
-        job.lock.store().unrecorded_jobs.fetch_add(1, SeqCst);
+        job.lock
+            .store()
+            .workload
+            .unrecorded_jobs
+            .fetch_add(1, SeqCst);
         self.successes.push(LateSuccess {
             period,
             note: None,
@@ -134,7 +138,11 @@ impl LateSuccess {
     /// Leaves nothing to the background, because the period has its note or no longer needs one.
     fn close(&mut self, job: &OncePer) {
         self.note = None;
-        job.lock.store().unrecorded_jobs.fetch_sub(1, SeqCst);
+        job.lock
+            .store()
+            .workload
+            .unrecorded_jobs
+            .fetch_sub(1, SeqCst);
     }
 }
 
