@@ -47,7 +47,7 @@
 //!    when a holder renews, and `policy/guard.rs` what dropping a guard does.
 //! 3. **The lock.** `api/lock/mod.rs` has the trait [`Lock`] and [`DistributedLock`], and
 //!    `api/lock/with.rs` has the calls that run a closure.
-//! 4. **The guard.** `api/guard.rs` has [`LockGuard`].
+//! 4. **The guard.** `api/guard/mod.rs` has [`LockGuard`].
 //! 5. **`Validity`.** `engine/lease/validity/mod.rs` decides until when a holder may trust its
 //!    lock.
 //!
@@ -57,7 +57,7 @@
 //! |---|---|
 //! | Where is a lock renewed? | `engine/lease/renewal.rs` decides when, and applies the responses. `engine/lease/renewer.rs` sends the requests. `engine/schedule/` runs both on the library's background thread (`runtime/threads.rs`), if the store supports that. |
 //! | How does a holder learn that its lock is lost? | `engine/lease/mod.rs`: `Lease::check` compares the deadline with the clock, and `Lease::ended` waits until the lease ends. `engine/lease/renewal.rs` ends the lease if the store responds that the entry is gone or has another owner. `api/body.rs` then drops the work of `with`, `run`, `#[locked]` and elections. For a set, `api/lock_set/watch.rs` does that. |
-//! | What happens when a guard is dropped? | `api/guard.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry expires after its ttl. |
+//! | What happens when a guard is dropped? | `api/guard/mod.rs` calls `Lease::release_in_background` in `engine/lease/release.rs`. It hands the lease off to a waiter of this process (`engine/lease/handoff.rs`), or `engine/release/cleanup.rs` releases the entry in a background task. With `GuardPolicy::LeaveToExpire`, `Lease::leave_to_expire` stops the renewal, and the entry expires after its ttl. |
 //! | What happens when a runtime shuts down? | If the store works on any runtime, `engine/schedule/` keeps renewing the locks whose guards still exist, and `runtime/spawner.rs` moves unfinished releases to the library's background thread. |
 //! | What does a shutdown do to held locks? | `Locks::shutdown` in `api/locks.rs` calls `Lease::shut_down` in `engine/lease/release.rs` for each lease, which releases its entry in the background. `engine/shutdown/` rejects new requests, waits for those in flight, and ensures that a lock granted during the shutdown is released too. |
 //! | What does a graceful stop wait for? | `api/stop.rs` waits for the work that `LockGuard::begin_work` and `LockGuard::count_work` have counted. |
