@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::types::error::BackendError;
 use crate::types::fencing::FencingToken;
 use crate::types::quoted::Quoted;
 
@@ -52,6 +53,15 @@ enum Stranger {
     .0.len()
 )]
 pub(crate) struct DisputedNotes(pub(crate) Vec<Holder>);
+
+impl DisputedNotes {
+    /// The notes in `error`, if it has any. They travel as its source, because a quorum is an
+    /// ordinary backend, whose reads return one holder or an error.
+    pub(crate) fn of(error: &BackendError) -> &[Holder] {
+        let disputed = error.client_error().and_then(|error| error.downcast_ref());
+        disputed.map_or(&[], |Self(notes)| notes)
+    }
+}
 
 impl Holder {
     /// Creates a holder with no known details.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Election;
-use crate::engine::client::{RejectionTimer, needs_permit};
+use crate::engine::client::{ReadTimeout, RejectionTimer, needs_permit};
 use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
 use crate::runtime::timer;
@@ -161,7 +161,7 @@ impl LeaderWatch {
             } else {
                 Duration::ZERO
             };
-            let answer = lock.inspect(true, time_to_spare).await;
+            let answer = lock.inspect(ReadTimeout::Adaptive, time_to_spare).await;
             is_slow = needs_permit(start.elapsed(), timeouts);
             match answer {
                 Ok(holder) => {

@@ -15,6 +15,7 @@ use super::Election;
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
 use crate::backend::UNLIMITED;
+use crate::engine::client::ReadTimeout;
 use crate::policy::RetryPolicy;
 use crate::runtime::boxed::boxed;
 use crate::runtime::mutex::lock;
@@ -70,7 +71,7 @@ impl Election {
     /// Dropping the future has no effect.
     pub async fn candidates(&self) -> Result<Vec<String>, LockError> {
         let (list, key) = (self.list()?, self.lock.key());
-        let (budget, runtime) = list.admit_read(false, Duration::ZERO).await?;
+        let (budget, runtime) = list.admit_read(ReadTimeout::Usual, Duration::ZERO).await?;
         let read = async move { list.store().inspect_all(list.key(), budget).await };
         let details = Shield::new(&runtime, read).await.into_result(key)?;
         if details.more_holders > 0 {

@@ -14,7 +14,7 @@ use tokio::task::coop::consume_budget;
 use crate::api::guard::LockGuard;
 use crate::backend::UNLIMITED;
 use crate::engine::acquire::Acquirer;
-use crate::engine::client::{ReadBudget, StoreClient};
+use crate::engine::client::{ReadBudget, ReadTimeout, StoreClient};
 use crate::engine::lease::Context;
 use crate::policy::{
     GuardPolicy, LocalHandoff, LockOptions, RenewalPolicy, ResolvedOptions, RetryPolicy, Timeouts,
@@ -282,26 +282,25 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn status(&self) -> Result<Option<Holder>, LockError> {
-        self.inspect(false, Duration::ZERO).await
+        self.inspect(ReadTimeout::Usual, Duration::ZERO).await
     }
 
     /// [`status`](Self::status), with the arguments of [`admit_read`](Self::admit_read).
     pub(crate) async fn inspect(
         &self,
-        waits: bool,
+        timeout: ReadTimeout,
         time_to_spare: Duration,
     ) -> Result<Option<Holder>, LockError> {
-        let (budget, runtime) = self.admit_read(waits, time_to_spare).await?;
+        let (budget, runtime) = self.admit_read(timeout, time_to_spare).await?;
         let (store, key) = (Arc::clone(&self.context.store), self.key.clone());
         let call = async move { store.inspect(&key, budget).await.into_result(&key) };
         Shield::new(&runtime, call).await
     }
 
-    /// The steps before a read: see [`StoreClient::admit_read`]. A caller that `waits` gives a slow
-    /// store more time.
+    /// The steps before a read: see [`StoreClient::admit_read`].
     pub(crate) async fn admit_read(
         &self,
-        waits: bool,
+        timeout: ReadTimeout,
         time_to_spare: Duration,
     ) -> Result<(ReadBudget, Handle), LockError> {
         self.check()?;
@@ -309,10 +308,9 @@ impl DistributedLock {
             self.store(),
             ResolvedOptions::new(&self.options)?.timeouts(),
         );
-        let timeout = if waits {
-            store.adaptive_timeout(timeouts)
-        } else {
-            timeouts.usual
+        let timeout = match timeout {
+            ReadTimeout::Usual => timeouts.usual,
+            ReadTimeout::Adaptive => store.adaptive_timeout(timeouts),
         };
         store.check_open(&self.key)?;
         let schedule = self.context.schedule(&self.key)?;

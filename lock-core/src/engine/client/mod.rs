@@ -66,6 +66,15 @@ const WAITER_POLL_LIMIT: Duration = Duration::from_millis(500);
 /// [`StoreClient`], or to a value that contains one.
 pub(crate) type InFlightCall<C = Arc<StoreClient>> = Call<C>;
 
+/// Which timeout a read gets.
+#[derive(Clone, Copy)]
+pub(crate) enum ReadTimeout {
+    /// One operation timeout, as the documentation of a single call promises.
+    Usual,
+    /// A longer one while the store is slow, for a caller that waits anyway.
+    Adaptive,
+}
+
 /// A backend, together with the state that all its requests share: flow control, the count of
 /// requests in flight, and whether a shutdown has begun.
 pub(crate) struct StoreClient {

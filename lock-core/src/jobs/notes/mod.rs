@@ -14,7 +14,7 @@ use futures_util::future::join_all;
 
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
-use crate::engine::client::Budget;
+use crate::engine::client::{Budget, ReadTimeout};
 use crate::jobs::calendar::period::Period;
 use crate::policy::ResolvedOptions;
 use crate::runtime::boxed::boxed;
@@ -192,14 +192,21 @@ impl DistributedLock {
                 .cloned();
             note.map_or(answer, |note| Ok(Some(note)))
         };
-        let answers = self.read_each(keys, false, Duration::ZERO).await;
+        let answers = self
+            .read_each(keys, ReadTimeout::Usual, Duration::ZERO)
+            .await;
         answers.into_iter().map(newest).collect()
     }
 
-    async fn read_each(&self, keys: &[&str], waits: bool, time_to_spare: Duration) -> Vec<Answer> {
+    async fn read_each(
+        &self,
+        keys: &[&str],
+        timeout: ReadTimeout,
+        time_to_spare: Duration,
+    ) -> Vec<Answer> {
         let reads = keys
             .iter()
-            .map(|key| async { self.note(key)?.inspect(waits, time_to_spare).await });
+            .map(|key| async { self.note(key)?.inspect(timeout, time_to_spare).await });
         let mut answers = join_all(reads).await;
         for answer in &mut answers {
             // The caller knows only the key of the job.
@@ -221,7 +228,7 @@ impl DistributedLock {
         &self,
         keys: &[&'static str],
         period: &Period,
-        waits: bool,
+        timeout: ReadTimeout,
         time_to_spare: Duration,
     ) -> Result<Found, LockError> {
         let is_noted = |answer: &Answer| {
@@ -229,7 +236,7 @@ impl DistributedLock {
             runs.any(|run| run.is_of(period))
         };
         let answers = loop {
-            let answers = self.read_each(keys, waits, time_to_spare).await;
+            let answers = self.read_each(keys, timeout, time_to_spare).await;
             match answers
                 .iter()
                 .zip(keys)
@@ -282,14 +289,21 @@ impl DistributedLock {
         period: &Period,
         time_to_spare: Duration,
     ) -> bool {
-        let found = self.find_note(keys, period, false, time_to_spare).await;
+        let found = self
+            .find_note(keys, period, ReadTimeout::Usual, time_to_spare)
+            .await;
         matches!(found, Ok(Found::Noted))
     }
 
     /// The note of the run in progress, if there is one.
     pub(crate) async fn running_job(&self, time_to_spare: Duration) -> Option<JobRun> {
         let note = self.note(RUNNING).ok()?;
-        JobRun::parse(&note.inspect(false, time_to_spare).await.ok()??)
+        JobRun::parse(
+            &note
+                .inspect(ReadTimeout::Usual, time_to_spare)
+                .await
+                .ok()??,
+        )
     }
 
     /// Acquires the `running` marker for `period`. It is only informational, so a failure is not an
@@ -326,8 +340,7 @@ fn shown_by(answer: &Answer) -> &[Holder] {
     match answer {
         Ok(note) => note.as_slice(),
         Err(LockError::Backend { source, .. } | LockError::Unknown { source, .. }) => {
-            let disputed = source.client_error().and_then(|error| error.downcast_ref());
-            disputed.map_or(&[], |DisputedNotes(notes)| notes)
+            DisputedNotes::of(source)
         }
         Err(_) => &[],
     }

@@ -17,6 +17,7 @@ use jiff::Timestamp;
 use super::writer::NoteWriter;
 use super::{JobRun, JobState};
 use crate::api::lock::DistributedLock;
+use crate::engine::client::ReadTimeout;
 use crate::jobs::calendar::period::Period;
 use crate::runtime::clock::Deadline;
 use crate::runtime::shield::Shield;
@@ -70,11 +71,11 @@ impl DistributedLock {
     /// The counted starts of all periods, with the arguments of [`admit_read`](Self::admit_read).
     pub(crate) async fn read_starts(
         &self,
-        waits: bool,
+        timeout: ReadTimeout,
         time_to_spare: Duration,
     ) -> Result<Vec<StoredStart>, LockError> {
         let list = self.note(STARTS)?;
-        let (budget, runtime) = self.admit_read(waits, time_to_spare).await?;
+        let (budget, runtime) = self.admit_read(timeout, time_to_spare).await?;
         let read = async move { list.store().inspect_all(list.key(), budget).await };
         let details = Shield::new(&runtime, read).await.into_result(self.key())?;
         if details.more_holders > 0 {
@@ -99,7 +100,7 @@ impl DistributedLock {
         {
             return Ok(Vec::new());
         }
-        self.read_starts(false, Duration::ZERO).await
+        self.read_starts(ReadTimeout::Usual, Duration::ZERO).await
     }
 }
 

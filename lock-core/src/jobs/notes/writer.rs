@@ -17,7 +17,7 @@ use std::time::Duration;
 use super::{Found, JobRun, JobState, USED_UP};
 use crate::api::lock::DistributedLock;
 use crate::backend::{AcquireRequest, Attempt, Ownership, Renew, RenewRequest};
-use crate::engine::client::{Budget, InFlightCall, Outcome, RejectionTimer};
+use crate::engine::client::{Budget, InFlightCall, Outcome, ReadTimeout, RejectionTimer};
 use crate::engine::release::cleanup::CleanupGuard;
 use crate::jobs::calendar::period::Period;
 use crate::policy::{MAX_TTL, MIN_TTL, ResolvedOptions, Timeouts};
@@ -245,7 +245,9 @@ impl NoteWriter {
     async fn move_to_free_key(&mut self) {
         let job = &self.job;
         let period = &self.period;
-        if let Ok(Found::Room(key)) = job.find_note(USED_UP, period, false, Duration::ZERO).await
+        if let Ok(Found::Room(key)) = job
+            .find_note(USED_UP, period, ReadTimeout::Usual, Duration::ZERO)
+            .await
             && let Ok(free) = job.note(key)
         {
             self.note.key = free.key;

@@ -6,7 +6,7 @@
 
 use super::OncePer;
 use crate::api::guard::LockGuard;
-use crate::engine::client::RejectionTimer;
+use crate::engine::client::{ReadTimeout, RejectionTimer};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::starts::{CountedStarts, StartEntry};
 use crate::runtime::boxed::boxed;
@@ -93,7 +93,11 @@ impl OncePer {
         let read = async {
             let mut rejections = RejectionTimer::default();
             loop {
-                match self.lock.read_starts(true, time_left()).await {
+                match self
+                    .lock
+                    .read_starts(ReadTimeout::Adaptive, time_left())
+                    .await
+                {
                     Ok(starts) => return Ok(CountedStarts::of(period, &starts)),
                     Err(error) => rejections.wait_for_retry(error, time_left()).await?,
                 }

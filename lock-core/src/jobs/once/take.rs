@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::{OncePer, When};
 use crate::api::guard::LockGuard;
-use crate::engine::client::RejectionTimer;
+use crate::engine::client::{ReadTimeout, RejectionTimer};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::recorder::{Recorder, record_skip};
 use crate::jobs::notes::starts::{CountedStarts, StartEntry};
@@ -96,20 +96,21 @@ impl OncePer {
             .filter(|_| self.is_standby)
             .and_then(|retry| retry.wait_limit());
         let end = Moment::now().after(whole_wait.unwrap_or_else(time_left));
-        self.unless_done(guard, period, retry.is_some(), end).await
+        let timeout = retry.map_or(ReadTimeout::Usual, |_| ReadTimeout::Adaptive);
+        self.unless_done(guard, period, timeout, end).await
     }
 
     /// Reads all notes, with retries until `end`.
     pub(crate) async fn find_note_until(
         &self,
         period: &Period,
-        waits: bool,
+        timeout: ReadTimeout,
         end: Deadline,
     ) -> Result<Found, LockError> {
         let mut rejections = RejectionTimer::default();
         let left = || end.left(&Moment::now());
         loop {
-            match self.lock.find_note(USED_UP, period, waits, left()).await {
+            match self.lock.find_note(USED_UP, period, timeout, left()).await {
                 Ok(found) => return Ok(found),
                 Err(error) => rejections.wait_for_retry(error, left()).await?,
             }
@@ -122,11 +123,11 @@ impl OncePer {
         &self,
         guard: LockGuard,
         period: &Period,
-        waits: bool,
+        timeout: ReadTimeout,
         end: Deadline,
     ) -> Result<Option<(LockGuard, &'static str)>, LockError> {
         let found = guard
-            .run(self.find_note_until(period, waits, end))
+            .run(self.find_note_until(period, timeout, end))
             .await??;
         match found {
             Found::Noted => {

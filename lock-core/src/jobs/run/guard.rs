@@ -15,6 +15,7 @@ use super::meter::Meter;
 use super::stop::StopSignal;
 use super::success::{Failures, RunInfo, Success};
 use crate::api::guard::LockGuard;
+use crate::engine::client::ReadTimeout;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::history::event::{JobFailure, JobOutcome};
@@ -273,7 +274,9 @@ impl PeriodGuard {
         }
         let lock = &self.run.lock;
         let period = &self.run.period;
-        if let Ok(Found::Room(key)) = lock.find_note(FAILED, period, false, Duration::ZERO).await
+        if let Ok(Found::Room(key)) = lock
+            .find_note(FAILED, period, ReadTimeout::Usual, Duration::ZERO)
+            .await
             && let Ok(mut note) = NoteWriter::new(lock, key, JobState::Failed, period)
         {
             let _ = note.write(Moment::now().after(Duration::ZERO)).await;

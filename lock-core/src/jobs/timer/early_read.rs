@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-use crate::engine::client::MAX_REJECTION_TIME;
+use crate::engine::client::{MAX_REJECTION_TIME, ReadTimeout};
 use crate::jobs::once::OncePer;
 use crate::runtime::boxed::boxed;
 use crate::runtime::threads::caught;
@@ -28,7 +28,7 @@ impl EarlyRead {
         let job = job.clone();
         let has_succeeded = Arc::clone(&self.has_succeeded);
         Handle::current().spawn(boxed(async move {
-            let read = boxed(job.lock.inspect(true, Duration::ZERO));
+            let read = boxed(job.lock.inspect(ReadTimeout::Adaptive, Duration::ZERO));
             let panicked = |_| {
                 let error = BackendError::permanent("the backend panicked");
                 Err(LockError::from_backend(job.lock.key(), error))

@@ -21,6 +21,7 @@ use super::gap::log_gap;
 use super::progress::{LONGEST_SLEEP, Progress};
 use super::unsettled::Unsettled;
 use crate::api::locks::SHUTDOWN_LIMIT;
+use crate::engine::client::ReadTimeout;
 use crate::engine::shutdown::Call;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::calendar::start_window::StartWindow;
@@ -301,7 +302,9 @@ impl Repeater {
     async fn poll_store(&mut self, known: Option<CountedStarts>) {
         let lock = &self.job.lock;
         let period = &self.progress.period;
-        let found = lock.find_note(USED_UP, period, true, LONGEST_SLEEP).await;
+        let found = lock
+            .find_note(USED_UP, period, ReadTimeout::Adaptive, LONGEST_SLEEP)
+            .await;
         if matches!(found, Ok(Found::Noted)) {
             if self.progress.is_open {
                 Meter::new(self.job.metric_label).end("skipped");
@@ -309,7 +312,7 @@ impl Repeater {
             return self.set_done();
         }
         if let Some(known) = known {
-            let starts = lock.read_starts(true, LONGEST_SLEEP).await;
+            let starts = lock.read_starts(ReadTimeout::Adaptive, LONGEST_SLEEP).await;
             // After an error, the next attempt retries and reports it.
             if !starts.is_ok_and(|starts| CountedStarts::of(period, &starts) == known) {
                 self.progress.pause(Duration::ZERO);

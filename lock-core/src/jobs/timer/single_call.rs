@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use super::progress::Progress;
+use crate::engine::client::ReadTimeout;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::calendar::start_window::StartTimes;
 use crate::jobs::notes::starts::CountedStarts;
@@ -99,14 +100,19 @@ impl OncePer {
     /// Reads the starts without the lock. After an error it returns none, so the caller goes on to
     /// acquire the lock, which retries or reports the error.
     async fn peek_starts(&self, period: &Period) -> CountedStarts {
-        let starts = self.lock.read_starts(false, Duration::ZERO).await;
+        let starts = self
+            .lock
+            .read_starts(ReadTimeout::Usual, Duration::ZERO)
+            .await;
         CountedStarts::of(period, &starts.unwrap_or_default())
     }
 
     /// Whether the starts that were read before this call have all failed. The lock is read first,
     /// because a run records its success before it releases the lock.
     async fn is_idle_and_not_done(&self, period: &Period) -> bool {
-        let note = self.lock.find_note(USED_UP, period, false, Duration::ZERO);
+        let note = self
+            .lock
+            .find_note(USED_UP, period, ReadTimeout::Usual, Duration::ZERO);
         matches!(self.lock.status().await, Ok(None)) && matches!(note.await, Ok(Found::Room(_)))
     }
 }

@@ -10,6 +10,7 @@ use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
 use super::due_time::DueTime;
+use crate::engine::client::ReadTimeout;
 use crate::engine::shutdown::{Call, InFlight};
 use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::writer::NoteWriter;
@@ -78,7 +79,7 @@ impl Unsettled {
             }
             match job
                 .lock
-                .find_note(USED_UP, period, true, Duration::MAX)
+                .find_note(USED_UP, period, ReadTimeout::Adaptive, Duration::MAX)
                 .await
             {
                 Ok(Found::Noted) => self.due.advance(job, period),
@@ -121,7 +122,11 @@ impl LateSuccess {
         let (note, _) = match &mut self.note {
             Some(note) => note,
             // The key that was free for the run may have another note by now.
-            None => match job.find_note_until(period, true, end).await.ok()? {
+            None => match job
+                .find_note_until(period, ReadTimeout::Adaptive, end)
+                .await
+                .ok()?
+            {
                 Found::Noted => return Some(()),
                 Found::NoRoom => return None,
                 Found::Room(key) => {
