@@ -291,17 +291,6 @@ impl Debug for Place {
     }
 }
 
-/// Whether an entry belongs to the owner of a request.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum Ownership {
-    /// The entry belongs to the owner. In the response to a release: it did, and has been deleted.
-    Held,
-    /// There is no entry.
-    Absent,
-    /// The entry belongs to another owner.
-    Taken,
-}
-
 /// The renewal of one entry.
 #[derive(Debug, Clone, Copy)]
 #[non_exhaustive]

@@ -19,8 +19,7 @@ use async_trait::async_trait;
 pub use self::capabilities::Capabilities;
 use self::force::LockDetails;
 pub use self::messages::{
-    AcquireRequest, Attempt, Busy, Grant, Ownership, Place, Renew, RenewRequest, UNLIMITED,
-    WaitKind,
+    AcquireRequest, Attempt, Busy, Grant, Place, Renew, RenewRequest, UNLIMITED, WaitKind,
 };
 pub(crate) use self::messages::{MAX_SILENCE, USUAL_SILENCE};
 pub(crate) use self::recovery::HeldLocks;
@@ -32,6 +31,7 @@ pub use crate::types::error::{BackendError, BackendErrorCause, BackendErrorKind}
 use crate::types::holder::Holder;
 pub use crate::types::key::{KeyHasher, LockKey, MAX_KEY_BYTES};
 pub use crate::types::owner::{MAX_LABEL_BYTES, Owner};
+pub use crate::types::ownership::Ownership;
 
 mod capabilities;
 pub mod force;

@@ -52,10 +52,10 @@ use std::time::Duration;
 
 use self::cause::Keys;
 use self::report::{Report, Severity};
-use crate::backend::Ownership;
 use crate::runtime::clock::Moment;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
+use crate::types::ownership::Ownership;
 
 /// Runs code of the application (a subscriber, a recorder, a waker) and catches its panic, because
 /// locks are renewed and guards are dropped around it.

@@ -7,4 +7,5 @@ pub(crate) mod key;
 pub(crate) mod label;
 pub mod name;
 pub(crate) mod owner;
+pub(crate) mod ownership;
 pub(crate) mod quoted;
