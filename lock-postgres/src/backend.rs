@@ -258,7 +258,7 @@ impl PostgresBackend {
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
         let connector = Connector::from_config(config, tls);
-        Self::own(connector, TableName::default(), RecoveryPause::default())
+        Self::own(connector, TableName::default(), RecoveryPause::WITHOUT_URL)
     }
 
     pub(crate) fn own(
@@ -314,10 +314,9 @@ impl PostgresBackend {
     /// On PostgreSQL, a lock can also have a second holder in these cases, until the first one's
     /// next renewal or its deadline:
     ///
-    /// - A pooler or a proxy keeps a client's connection open through the failover. That client
-    ///   notices the promotion up to a minute later. New connections notice it immediately.
     /// - The standby's marker is old, and no holder reaches the new primary within the 2 s. For
-    ///   example, the old primary is unreachable and has not closed its connections.
+    ///   example, the old primary is unreachable and has not closed its connections, or a pooler
+    ///   keeps the holders' connections open.
     /// - The standby has no marker, and a new process asks before a holder has reconnected. The
     ///   marker is missing if the table is unlogged, or if the standby has not received the first
     ///   use in 35 days.

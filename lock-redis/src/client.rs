@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use lock_core::backend::kit::RecoveryPause;
 use lock_redis_core::{
     Address, ChannelKind, Client, Connection, Endpoint, Failure, Protocol, Settings, Subscription,
     TCP_KEEPALIVE, async_trait,
@@ -129,6 +130,7 @@ pub(crate) fn endpoint(client: &redis::Client) -> Endpoint {
         protocol: Protocol::Resp3,
         may_fall_back: settings.protocol() != ProtocolVersion::RESP3,
         tls,
+        recovery_pause: Some(RecoveryPause::WITHOUT_URL),
         ..Endpoint::new(address, &Settings::new(Arc::new(library)))
     }
 }

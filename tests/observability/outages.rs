@@ -3,7 +3,7 @@
 use std::assert_matches;
 use std::time::Duration;
 
-use fencelock::backend::kit::Pause;
+use fencelock::backend::kit::{Pause, SetBy};
 use fencelock::{BackendError, Locks, MemoryBackend, Moment, Per, Period};
 use lock_testkit::{Effect, Op, Scripted};
 use metrics_util::debugging::{DebugValue, DebuggingRecorder};
@@ -148,6 +148,7 @@ async fn each_long_recovery_pause_is_one_warning_and_no_outage() {
         let pause = Pause {
             end: Moment::now().after(length),
             is_recovery: true,
+            set_by: SetBy::Url,
         };
         let error = Effect::FailBefore(pause.error("the server"));
         store.on(Op::Acquire).always(error);

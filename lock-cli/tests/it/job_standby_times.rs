@@ -4,7 +4,7 @@ use std::assert_matches;
 use std::time::Duration;
 
 use fencelock::__cli::{AfterBackoff, acquire_after_backoff, as_standby};
-use fencelock::backend::kit::Pause;
+use fencelock::backend::kit::{Pause, SetBy};
 use fencelock::{BackendError, LockError, Locks, Moment, OncePer, Per, Period};
 use lock_testkit::{Effect, Op, Scripted};
 use tokio::task::JoinSet;
@@ -133,6 +133,7 @@ async fn a_recovery_pause_does_not_end_the_wait() {
         let pause = Pause {
             end,
             is_recovery: true,
+            set_by: SetBy::Url,
         }
         .error("db");
         store.on(Op::Acquire).always(Effect::FailBefore(pause));

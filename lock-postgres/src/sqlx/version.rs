@@ -31,7 +31,7 @@ impl SqlxPool for PgPool {
             pool: self.clone(),
             login_timeout: LoginTimeout::growing(LOGIN_TIMEOUT),
         };
-        PostgresBackend::own(sibling, TableName::default(), RecoveryPause::default())
+        PostgresBackend::own(sibling, TableName::default(), RecoveryPause::WITHOUT_URL)
     }
 }
 

@@ -56,7 +56,7 @@ fn a_url_that_tokio_postgres_accepts_keeps_its_meaning() {
 fn the_recovery_pause_is_a_duration() {
     let pause = |url| settings(url).recovery_pause;
     assert_eq!(pause("postgres://db"), RecoveryPause::default());
-    assert_eq!(pause("postgres://db?recovery_pause=0"), RecoveryPause::OFF);
+    assert!(pause("postgres://db?recovery_pause=0").is_off());
     assert_eq!(pause("host=db recovery_pause=2m").length().as_secs(), 120);
     assert!(error("postgres://db?recovery_pause=5").contains("must be a duration"));
 }

@@ -51,7 +51,7 @@ pub struct Endpoint {
     pub has_closed_on_hello: bool,
     /// Whether the URL accepts a server that may evict locks.
     pub allow_eviction: bool,
-    /// The recovery pause that the URL sets.
+    /// The recovery pause. `None` for a URL that does not set it.
     pub recovery_pause: Option<RecoveryPause>,
     /// Whether the backend sends native commands instead of scripts.
     pub is_native: bool,

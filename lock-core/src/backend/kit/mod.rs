@@ -76,7 +76,7 @@ pub use {
     self::login_timeout::LoginTimeout,
     self::per_runtime::current_runtime,
     self::record_facts::RecordFacts,
-    self::recovery::{InspectionTimer, Pause, RecoveryPause, ServerHistory},
+    self::recovery::{InspectionTimer, Pause, RecoveryPause, ServerHistory, SetBy},
     self::recovery::{MarkerActivity, Sighting, WatchedServer, Watcher},
     crate::runtime::boxed::{Boxed, boxed},
     crate::runtime::{mutex::lock, task::AbortOnDrop},

@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::backend::Deadline;
 use lock_core::backend::force::LockDetails;
-use lock_core::backend::kit::Pause;
+use lock_core::backend::kit::{Pause, SetBy};
 use lock_core::{
     AcquireRequest, Attempt, BackendError, Capabilities, Holder, LockBackend, LockKey, Locks,
     Moment, Owner, Ownership, RenewRequest, Wakeups,
@@ -69,6 +69,7 @@ impl Pausing {
         Some(Pause {
             end,
             is_recovery: true,
+            set_by: SetBy::Url,
         })
     }
 }

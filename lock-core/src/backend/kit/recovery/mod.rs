@@ -50,7 +50,19 @@ mod watcher;
 
 /// The setting of the recovery pause. The default is 30 s, the default ttl. Zero turns it off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct RecoveryPause(Duration);
+pub struct RecoveryPause {
+    length: Duration,
+    set_by: SetBy,
+}
+
+/// Where the user can change the length of the pause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SetBy {
+    /// The parameter `recovery_pause`.
+    Url,
+    /// `with_recovery_pause`, because the backend has no URL, or that method has overridden it.
+    Method,
+}
 
 /// What a server and its marker report. Each value is an age on the server's clock.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -73,11 +85,16 @@ pub struct Pause {
     pub end: Deadline,
     /// Whether the server has replaced one that was in use. Otherwise it only waits for reports.
     pub is_recovery: bool,
+    /// The setting that the error recommends.
+    pub set_by: SetBy,
 }
 
 impl RecoveryPause {
     /// No pause.
-    pub const OFF: Self = Self(Duration::ZERO);
+    pub const OFF: Self = Self::new(Duration::ZERO);
+
+    /// The default of a backend that takes the settings of a client library, and not a URL.
+    pub const WITHOUT_URL: Self = Self::new(DEFAULT_TTL);
 
     /// How long a new server waits for the reports of holders. Callers sleep through a wait of
     /// this length, so it is never an error.
@@ -92,35 +109,50 @@ impl RecoveryPause {
     /// How long the marker lasts after its last use, so that a snapshot of a month ago has it.
     pub const MARKER_LIFETIME: Duration = Duration::from_secs(35 * 24 * 60 * 60);
 
-    /// Creates the setting for a pause of `length`.
+    /// Creates the setting for a call of `with_recovery_pause`.
     #[must_use]
     pub const fn new(length: Duration) -> Self {
-        Self(length)
+        Self {
+            length,
+            set_by: SetBy::Method,
+        }
+    }
+
+    const fn from_url(length: Duration) -> Self {
+        Self {
+            length,
+            set_by: SetBy::Url,
+        }
     }
 
     /// The length of the pause.
     #[must_use]
     pub const fn length(self) -> Duration {
-        self.0
+        self.length
     }
 
     /// Whether the pause is turned off. The store then needs no marker.
     #[must_use]
     pub const fn is_off(self) -> bool {
-        self.0.is_zero()
+        self.length.is_zero()
     }
 
     /// The value for [`Capabilities::recovery_pause`](crate::Capabilities::recovery_pause).
     #[must_use]
     pub const fn capability(self) -> Option<Duration> {
-        if self.is_off() { None } else { Some(self.0) }
+        if self.is_off() {
+            None
+        } else {
+            Some(self.length)
+        }
     }
 
     /// How long before the first sight of a server the use of another one counts as recent. A
     /// marker lags by one refresh interval, and the rest allows for a replica that lags too.
     #[must_use]
     pub fn recent_use(self) -> Duration {
-        self.0.saturating_add(Self::REFRESH_INTERVAL.mul_f64(2.5))
+        self.length
+            .saturating_add(Self::REFRESH_INTERVAL.mul_f64(2.5))
     }
 
     /// Returns the wait for new grants, if there is one. `now` is the time of the server's reply.
@@ -132,7 +164,7 @@ impl RecoveryPause {
         };
         // The event precedes the first sight of the identity that it has created.
         let age = event?.max(history.first_seen);
-        let recovery = self.0.saturating_sub(age);
+        let recovery = self.length.saturating_sub(age);
         let gap = |previous: Duration| previous.saturating_sub(history.first_seen);
         let (wait, is_recovery) = match history.previous_use.map(gap) {
             Some(gap) if gap < self.recent_use() => (recovery, true),
@@ -142,6 +174,7 @@ impl RecoveryPause {
         (!wait.is_zero()).then(|| Pause {
             end: now.after(wait),
             is_recovery,
+            set_by: self.set_by,
         })
     }
 
@@ -157,14 +190,10 @@ impl RecoveryPause {
     }
 }
 
+/// The setting of a URL without the parameter.
 impl Default for RecoveryPause {
     fn default() -> Self {
-        // Most tests of this workspace start a server and restart it, and are not about the pause.
-        #[cfg(feature = "test-util")]
-        if std::env::var_os("FENCELOCK_TEST_WITHOUT_RECOVERY_PAUSE").is_some() {
-            return Self::OFF;
-        }
-        Self(DEFAULT_TTL)
+        Self::from_url(DEFAULT_TTL)
     }
 }
 
@@ -175,7 +204,7 @@ impl FromStr for RecoveryPause {
     fn from_str(text: &str) -> Result<Self, BackendError> {
         let reason = "`recovery_pause` must be a duration, such as 30s, or 0 for no pause";
         parse_duration(text)
-            .map(Self)
+            .map(Self::from_url)
             .map_err(|_| invalid_url(reason))
     }
 }
@@ -191,9 +220,21 @@ impl Pause {
             "is new, and waits for the holders of locks that it may have lost"
         };
         let text = format!("{server} {cause}: its recovery pause ends in {seconds} s");
-        BackendError::paused(text, self.end).with_advice(
-            "new locks wait until then. `with_recovery_pause` on the backend, or `recovery_pause` \
-             in a URL that fencelock connects to, sets the length, and 0 turns the pause off",
-        )
+        BackendError::paused(text, self.end).with_advice(match self.set_by {
+            SetBy::Url => {
+                "new locks wait until then. `recovery_pause` in the URL sets the length, and \
+                 `recovery_pause=0` turns the pause off"
+            }
+            SetBy::Method => {
+                "new locks wait until then. `with_recovery_pause` sets the length, and 0 turns the \
+                 pause off"
+            }
+        })
+    }
+
+    /// The time until the end, as [`pause_left`](crate::ForceRelease::pause_left) returns it.
+    #[must_use]
+    pub fn recovery_left(&self) -> Option<Duration> {
+        self.is_recovery.then(|| self.end.left(&Moment::now()))
     }
 }

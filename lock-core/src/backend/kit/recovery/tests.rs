@@ -68,7 +68,10 @@ fn no_wait_is_longer_than_the_setting() {
 
 #[test]
 fn the_setting_is_a_duration_or_zero() {
-    assert_eq!("30s".parse::<RecoveryPause>().unwrap(), PAUSE);
+    assert_eq!(
+        "30s".parse::<RecoveryPause>().unwrap().length(),
+        PAUSE.length()
+    );
     assert!("0".parse::<RecoveryPause>().unwrap().is_off());
     for text in [
         "",
@@ -86,14 +89,22 @@ fn the_setting_is_a_duration_or_zero() {
 
 #[tokio::test(start_paused = true)]
 async fn the_error_names_the_pause_its_end_and_the_setting() {
-    let length = Duration::from_millis(11_500);
-    let pause = Pause {
-        end: Moment::now().after(length),
-        is_recovery: true,
+    let history = ServerHistory {
+        first_seen: Duration::from_millis(18_500),
+        previous_use: Some(Duration::from_secs(20)),
+        promotion: Some(Duration::ZERO),
+        restart: None,
     };
-    let error = pause.error("db:1");
-    assert_eq!(error.pause_left(), Some(length));
-    let text = error.to_string();
-    assert!(text.contains("recovery pause ends in 12 s"), "{text}");
-    assert!(text.contains("`recovery_pause`"), "{text}");
+    for (setting, advice) in [
+        (RecoveryPause::default(), "`recovery_pause=0`"),
+        ("30s".parse().unwrap(), "`recovery_pause=0`"),
+        (RecoveryPause::WITHOUT_URL, "`with_recovery_pause`"),
+    ] {
+        let pause = setting.decide(&history, &Moment::now()).unwrap();
+        let error = pause.error("db:1");
+        assert_eq!(error.pause_left(), Some(Duration::from_millis(11_500)));
+        let text = error.to_string();
+        assert!(text.contains("recovery pause ends in 12 s"), "{text}");
+        assert!(text.contains(advice), "{text}");
+    }
 }
