@@ -50,6 +50,10 @@ macro_rules! forward_backend {
                     self.0.wakeups()
                 }
 
+                fn add_holders(&self, holders: backend::Holders) {
+                    self.0.add_holders(holders);
+                }
+
                 fn address(&self) -> Option<String> {
                     self.0.address()
                 }
@@ -78,6 +82,14 @@ macro_rules! forward_backend {
 
                 async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
                     self.0.diagnose(key).await
+                }
+
+                async fn pause_left(
+                    &self,
+                    prefix: &str,
+                    name: Option<&str>,
+                ) -> Result<Option<std::time::Duration>, BackendError> {
+                    self.0.pause_left(prefix, name).await
                 }
 
                 async fn list(

@@ -4,8 +4,9 @@
 -- Records a use of this server in markers of the recovery pause. It only merges facts, and the
 -- client decides: see topology/marker.rs.
 --
--- KEYS: the markers. ARGV: how long they are kept (ms); then for each the server that the client
--- has used last: its identity or '', its replication ID, and the age of that use (ms).
+-- KEYS: the markers. ARGV: how long they are kept (ms), or '' to write nothing; then for each the
+-- server that the client has used last: its identity or '', its replication ID, and the age of that
+-- use (ms).
 --
 -- Returns the report of info.lua. If the server has an identity, the report also has the server's
 -- time (ms), and a result for each marker. That is either the error of a command, or three values:
@@ -47,7 +48,7 @@ local function update(marker, remembered, remembered_replid, remembered_age)
 
   local value = string.format('1 %s %s %.0f %.0f %s %.0f', identity, own_replid, first_seen, now,
     previous_replid, previous_use)
-  local written = redis.pcall('SET', marker, value, 'PX', lifetime)
+  local written = lifetime ~= '' and redis.pcall('SET', marker, value, 'PX', lifetime)
   if is_error(written) then return written.err end
   return {now - first_seen, previous_use > 0 and now - previous_use or -1, previous_replid}
 end

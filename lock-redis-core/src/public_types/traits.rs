@@ -106,6 +106,14 @@ macro_rules! public_traits {
                     self.0.diagnose(key).await
                 }
 
+                async fn pause_left(
+                    &self,
+                    prefix: &str,
+                    name: Option<&str>,
+                ) -> Result<Option<std::time::Duration>, BackendError> {
+                    self.0.pause_left(prefix, name).await
+                }
+
                 async fn list(
                     &self,
                     prefix: &str,

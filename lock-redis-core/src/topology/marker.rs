@@ -37,6 +37,8 @@ pub(crate) struct MarkerUse<'a> {
     pub(crate) slot: Option<u16>,
     /// Its slot at a holder's last use, which a migration may have changed since.
     pub(crate) former_slot: Option<u16>,
+    /// Whether the request only asks what an attempt would find.
+    pub(crate) only_reads: bool,
 }
 
 impl<'a> MarkerUse<'a> {
@@ -45,6 +47,7 @@ impl<'a> MarkerUse<'a> {
             recovery,
             slot: None,
             former_slot: None,
+            only_reads: false,
         }
     }
 }
@@ -56,6 +59,7 @@ pub(super) struct Marker {
     /// The ID under which the backend has seen the server, if a migration has changed it.
     former_id: Option<MarkerId>,
     pub(super) recovery: Recovery,
+    only_reads: bool,
 }
 
 /// The reply to the update of some markers.
@@ -91,6 +95,7 @@ impl Marker {
             id: (prefix_id, at.slot),
             former_id: at.former_slot.map(|slot| (prefix_id, Some(slot))),
             recovery: at.recovery.clone(),
+            only_reads: at.only_reads,
         }
     }
 
@@ -99,7 +104,11 @@ impl Marker {
         let count = markers.len().to_string();
         let mut command = vec!["EVAL".to_owned(), scripts::MARKER.source.clone(), count];
         command.extend(markers.iter().map(|marker| marker.key.clone()));
-        command.push(milliseconds(RecoveryPause::MARKER_LIFETIME));
+        command.push(if markers.iter().any(|marker| marker.only_reads) {
+            String::new()
+        } else {
+            milliseconds(RecoveryPause::MARKER_LIFETIME)
+        });
         for marker in markers {
             let former = || marker.recovery.last_server(marker.former_id?);
             command.extend(
@@ -243,9 +252,9 @@ mod tests {
 
     fn marker(prefix: &str, [slot, former_slot]: [Option<u16>; 2], recovery: &Recovery) -> Marker {
         let at = MarkerUse {
-            recovery,
             slot,
             former_slot,
+            ..MarkerUse::new(recovery)
         };
         Marker::new(prefix, at)
     }

@@ -1,22 +1,26 @@
-//! Updates the markers of the recovery pause without an attempt: for a holder, and for an operator.
+//! Uses the markers of the recovery pause without an attempt: for a holder, and for an operator.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::time::Duration;
 
-use futures_util::future::join_all;
-use lock_core::backend::kit::{MarkerActivity, boxed};
+use futures_util::future::{join_all, try_join_all};
+use lock_core::backend::kit::{MarkerActivity, RecoveryPause, boxed};
 use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
 
 use super::admission::{Conditions, Report};
 use super::connection::{ManagedConnection, facts_command};
 use super::facts::Facts;
 use super::marker::{Coverage, Marker, MarkerUse, marker_key};
-use super::memory::{Evidence, MarkerId, PrefixId};
+use super::memory::{Evidence, MarkerId, PrefixId, Recovery};
 use super::opening::open_for_request;
 use super::request::Transmission;
 use super::server::Server;
 use super::{Deployment, Link, Topology, slot};
 use crate::errors::failure::{Failure, FailureKind};
+
+/// A primary, and in a cluster the slot of its markers.
+type Primary = (Arc<ManagedConnection>, Option<u16>);
 
 /// How many markers one request updates. It blocks the server for a few milliseconds.
 const MAX_MARKERS: usize = 500;
@@ -140,22 +144,72 @@ impl Deployment {
         }
     }
 
-    /// Inspects the marker of each primary. Returns the name of each with its report.
-    pub(crate) async fn inspect_markers(
+    /// The server of `key`, or with `is_whole_prefix` each primary that has locks of its prefix.
+    fn primaries(
         &self,
-        conditions: Conditions<'_>,
-    ) -> Vec<Result<(String, Report), BackendError>> {
-        let mut markers = match self.link().as_deref() {
-            Ok(Link::Server(server)) => vec![(Arc::clone(server), None)],
-            Ok(Link::Cluster(cluster)) => cluster.markers(),
-            Err(error) => return vec![Err(error.clone())],
+        key: &LockKey,
+        is_whole_prefix: bool,
+    ) -> Result<Vec<Primary>, BackendError> {
+        let mut primaries = match &*self.link()? {
+            Link::Server(server) => vec![(Arc::clone(server), None)],
+            Link::Cluster(cluster) => cluster.markers(),
         };
         // A prefix with a hash tag has all its locks on one primary.
-        let is_tagged = |key: &&LockKey| LockKey::__hash_tag(key.prefix()).is_some();
-        if let Some(key) = conditions.key.filter(is_tagged) {
+        if !is_whole_prefix || LockKey::__hash_tag(key.prefix()).is_some() {
             let (_, wanted) = self.marker_of(key);
-            markers.retain(|(_, marker_slot)| *marker_slot == wanted);
+            primaries.retain(|(_, marker_slot)| *marker_slot == wanted);
         }
+        Ok(primaries)
+    }
+
+    /// Returns the rest of the longest pause on the [primaries](Self::primaries) of `key`.
+    ///
+    /// It writes no marker. An operator may reach a server before the holders can, and must not
+    /// begin the wait for their reports.
+    pub(crate) async fn read_pause(
+        &self,
+        key: &LockKey,
+        is_whole_prefix: bool,
+        setting: RecoveryPause,
+    ) -> Result<Option<Duration>, BackendError> {
+        self.connect().await?;
+        // With a memory of its own, so that this backend's holders still report to the server.
+        let recovery = &Recovery::new(setting);
+        let primaries = self.primaries(key, is_whole_prefix)?.into_iter();
+        let pauses = primaries.map(|(server, slot)| async move {
+            let marker = MarkerUse {
+                slot,
+                only_reads: true,
+                ..MarkerUse::new(recovery)
+            };
+            let conditions = Conditions {
+                key: Some(key),
+                allows_eviction: true,
+                marker: Some(marker),
+            };
+            let open = server.open().await?;
+            let report = server.probe(&open, conditions).await;
+            let report = report.map_err(|failure| self.request_failed(&failure))?;
+            let Some(Coverage::Covered(history)) = report.coverage else {
+                return Ok(None);
+            };
+            let pause = setting.decide(&history, &report.times.received);
+            Ok(pause.and_then(|pause| pause.recovery_left()))
+        });
+        let pauses: Result<Vec<_>, BackendError> = try_join_all(pauses.map(boxed)).await;
+        Ok(pauses?.into_iter().flatten().max())
+    }
+
+    /// Inspects the markers of the prefix of `key`. Returns each primary's name with its report.
+    pub(crate) async fn inspect_markers(
+        &self,
+        key: &LockKey,
+        conditions: Conditions<'_>,
+    ) -> Vec<Result<(String, Report), BackendError>> {
+        let markers = match self.primaries(key, true) {
+            Ok(primaries) => primaries,
+            Err(error) => return vec![Err(error)],
+        };
         let reports = markers.into_iter().map(|(server, marker_slot)| async move {
             let conditions = conditions.with_marker_slot(marker_slot);
             let open = server.open().await?;
@@ -163,8 +217,7 @@ impl Deployment {
                 .inspect(&open, conditions, Transmission::default())
                 .await;
             let mut report = report.map_err(|failure| self.request_failed(&failure))?;
-            if let (Some(Coverage::Covered(_)), Some(key), None) =
-                (report.coverage, conditions.key, marker_slot)
+            if let (Some(Coverage::Covered(_)), None) = (report.coverage, marker_slot)
                 && self.is_sharded(server.server(), key.prefix()).await?
             {
                 report.coverage = Some(Coverage::SHARDED);

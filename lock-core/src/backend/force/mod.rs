@@ -5,6 +5,8 @@ mod condition;
 mod details;
 mod finding;
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 
 pub use self::condition::{ForceCondition, ForceOutcome, ForcedHolders};
@@ -98,6 +100,28 @@ pub trait ForceRelease: LockBackend {
     /// The call only reads, so dropping the future has no effect.
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         Ok(LockDetails::from_holder(self.inspect(key).await?))
+    }
+
+    /// Returns the rest of the recovery pause that delays the lock `name` under `prefix`, or `None`
+    /// without one, which is the default. Without a name, any lock under `prefix` counts.
+    ///
+    /// During a pause, a lock without an entry may still have a holder. The call writes nothing,
+    /// and ignores the brief wait of a new server.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`LockBackend::inspect`].
+    ///
+    /// # Cancel safety
+    ///
+    /// The call only reads, so dropping the future has no effect.
+    async fn pause_left(
+        &self,
+        prefix: &str,
+        name: Option<&str>,
+    ) -> Result<Option<Duration>, BackendError> {
+        let _ = (prefix, name);
+        Ok(None)
     }
 
     /// Checks the connection, and the settings that locks depend on. It stops at a failure that

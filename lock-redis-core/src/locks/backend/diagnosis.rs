@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use lock_core::backend::force::{Finding, Verdict};
-use lock_core::backend::kit::boxed;
+use lock_core::backend::kit::{Quoted, boxed};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, BackendErrorKind, LockBackend as _, LockKey, Owner,
     UNLIMITED,
@@ -97,15 +97,15 @@ impl Backend {
         }
         let reports = self
             .deployment
-            .inspect_markers(self.conditions_for_new_holder(key));
+            .inspect_markers(key, self.conditions_for_new_holder(key));
         let reports = reports.await.into_iter();
         worst(reports.map(|report| match report {
-            Ok((server, report)) => self.diagnose_marker(&server, &report),
+            Ok((server, report)) => self.diagnose_marker(key.prefix(), &server, &report),
             Err(error) => Finding::new("recovery", Verdict::Unknown, error, CHECK_AGAIN),
         }))
     }
 
-    fn diagnose_marker(&self, server: &str, report: &Report) -> Finding {
+    fn diagnose_marker(&self, prefix: &str, server: &str, report: &Report) -> Finding {
         let finding = |verdict, text: &str, advice| Finding::new("recovery", verdict, text, advice);
         let setting = self.recovery.pause;
         match report.coverage {
@@ -117,9 +117,11 @@ impl Backend {
                     }
                     _ => {
                         let length = setting.length();
+                        let prefix = Quoted(prefix);
                         let text = format!(
-                            "new locks wait for {length:?} after a restart or a failover, and do \
-                             not wait now"
+                            "new locks wait for {length:?} after a restart or a failover. Those \
+                             with the prefix {prefix} do not wait now; other prefixes were not \
+                             checked"
                         );
                         Finding::passed("recovery", text)
                     }
@@ -140,8 +142,8 @@ impl Backend {
         let mut findings = Vec::new();
         if facts.lacks_append_only_file {
             let text = format!(
-                "{self} has no append-only file, so a restart ends held locks, and a job that is \
-                 done can run again"
+                "{self} has no append-only file, so a restart ends the locks that are only kept, \
+                 and a job that is done can run again"
             );
             let advice = "set appendonly yes and appendfsync always";
             findings.push(Finding::new("durability", Verdict::Warning, text, advice));

@@ -64,6 +64,23 @@ impl Backend {
         self.watcher.note_use(marker, key, ttl, &watch);
     }
 
+    /// See [`ForceRelease::pause_left`](lock_core::ForceRelease::pause_left).
+    pub(super) async fn read_pause(
+        &self,
+        prefix: &str,
+        name: Option<&str>,
+    ) -> Result<Option<Duration>, BackendError> {
+        if self.recovery_pause().is_none() {
+            return Ok(None);
+        }
+        // The marker is the same for each name.
+        let key = LockKey::with_prefix(prefix, name.unwrap_or("k"));
+        let key = key.map_err(|error| BackendError::permanent(error.to_string()))?;
+        self.deployment
+            .read_pause(&key, name.is_none(), self.recovery.pause)
+            .await
+    }
+
     /// See [`LockBackend::reclaim`](lock_core::LockBackend::reclaim), and `lua/reclaim.lua`.
     pub(super) async fn reclaim_entry(
         &self,

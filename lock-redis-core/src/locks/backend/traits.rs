@@ -1,12 +1,14 @@
 //! The traits of lock-core. Each method leads to the module that has its code.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::Holder;
 use lock_core::backend::force::{
     Finding, ForceCondition, ForceOutcome, ForceRelease, Forced, LockDetails,
 };
+use lock_core::backend::kit::{OPERATOR_TIMEOUT, boxed, within};
 use lock_core::backend::{
     AcquireRequest, Attempt, BackendError, Capabilities, Holders, LockBackend, LockKey, Owner,
     Ownership, ReclaimRequest, RenewRequest, Role, Wakeups,
@@ -99,6 +101,14 @@ impl ForceRelease for Backend {
 
     async fn diagnose(&self, key: &LockKey) -> Vec<Finding> {
         self.diagnose_all(key).await
+    }
+
+    async fn pause_left(
+        &self,
+        prefix: &str,
+        name: Option<&str>,
+    ) -> Result<Option<Duration>, BackendError> {
+        within(OPERATOR_TIMEOUT, boxed(self.read_pause(prefix, name))).await
     }
 
     async fn list(

@@ -154,6 +154,19 @@ impl ManagedConnection {
         Ok(decision)
     }
 
+    /// Asks the server for its facts. Unlike with [`inspect`](Self::inspect), no attempt relies on
+    /// the reply.
+    pub(in crate::topology) async fn probe(
+        &self,
+        open: &Arc<OpenConnection>,
+        conditions: Conditions<'_>,
+    ) -> Result<Report, Failure> {
+        let probe = Probe::new(self.server(), conditions, false);
+        let probed = Arc::clone(open);
+        let request = async move { probe.run(&probed.probed).await };
+        self.wait_for_report(open, request.boxed().shared()).await
+    }
+
     /// Asks the server for its facts, or shares the request of a concurrent attempt.
     pub(in crate::topology) async fn inspect(
         &self,
