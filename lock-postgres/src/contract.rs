@@ -1,6 +1,7 @@
 //! The traits of lock-core, for [`PostgresBackend`].
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use lock_core::Holder;
@@ -181,6 +182,15 @@ impl ForceRelease for PostgresBackend {
 
     async fn end_blocker(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
         within(OPERATOR_TIMEOUT, boxed(self.store.end_blockers(key))).await
+    }
+
+    /// All locks have one marker.
+    async fn pause_left(
+        &self,
+        _prefix: &str,
+        _name: Option<&str>,
+    ) -> Result<Option<Duration>, BackendError> {
+        within(OPERATOR_TIMEOUT, boxed(self.store.database.pause_left())).await
     }
 
     async fn list(

@@ -1,6 +1,7 @@
 //! Chooses the connection and the SQL text with which a statement runs.
 
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use lock_core::backend::BackendError;
 use lock_core::backend::kit::{InspectionTimer, RecoveryPause, lock};
@@ -142,6 +143,23 @@ impl Database {
         let recovery = Arc::clone(&self.recovery);
         let inspect = |session: PooledSession| async move { recovery.status(&session).await };
         self.connections.run(Route::Any, inspect).await
+    }
+
+    /// See [`ForceRelease::pause_left`](lock_core::ForceRelease::pause_left).
+    pub(crate) async fn pause_left(&self) -> Result<Option<Duration>, BackendError> {
+        if self.recovery.setting.is_off() {
+            return Ok(None);
+        }
+        self.layout().await?;
+        let lifetime = RecoveryPause::MARKER_LIFETIME.into();
+        match self
+            .run(Route::Any, &statement::PAUSE, vec![lifetime])
+            .await
+        {
+            // The pause does not cover this server or user.
+            Err(Failure::Refused(error)) if error.is_denial() => Ok(None),
+            rows => Ok(self.recovery.pause_left(&rows?)?),
+        }
     }
 
     /// Chooses another connection if the first one is replaced before the request is sent.

@@ -39,7 +39,7 @@ impl Database {
 
     /// Fails with the error that an attempt would get because of the table.
     async fn usable_layout(&self) -> Result<Layout, BackendError> {
-        let layout = self.examine_unambiguous().await?;
+        let layout = self.read_unambiguous_layout().await?;
         if self.defects().await?.lacks_key {
             return Err(missing_key());
         }
@@ -64,13 +64,10 @@ impl Database {
     }
 
     async fn diagnose_recovery(&self) -> Finding {
-        let setting = self.recovery.setting;
-        if setting.is_off() {
-            return Finding::passed("recovery", "the recovery pause is turned off");
-        }
         match self.inspect_server().await {
-            Ok(Status::Granting) => {
-                let length = setting.length();
+            Ok(Status::Off) => Finding::passed("recovery", "the recovery pause is turned off"),
+            Ok(Status::Granting { .. }) => {
+                let length = self.recovery.setting.length();
                 let text = format!(
                     "new locks wait for up to {length:?} after a failover; there is no pause now"
                 );

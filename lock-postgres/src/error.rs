@@ -7,6 +7,8 @@ use lock_core::backend::{BackendError, BackendErrorCause, BackendErrorKind};
 /// The SQLSTATE codes that this crate reacts to.
 pub(crate) mod code {
     pub(crate) const NOT_SUPPORTED: &str = "0A000";
+    /// Returned for a text that is no value of its type. Only `sql/parts/is_inspected.sql` has one.
+    pub(crate) const OTHER_TIMELINE: &str = "22P02";
     pub(crate) const READ_ONLY: &str = "25006";
     pub(crate) const UNKNOWN_STATEMENT: &str = "26000";
     pub(crate) const INVALID_AUTHORIZATION: &str = "28000";

@@ -39,6 +39,15 @@ impl Request {
         }
     }
 
+    /// The same call of another form of the statement.
+    pub(crate) fn with_text(&self, text: Arc<Text>) -> Self {
+        Self {
+            text,
+            arguments: self.arguments.clone(),
+            nonce: self.nonce,
+        }
+    }
+
     /// Returns the statement's own rows, if `reply` belongs to this request.
     pub(crate) fn verify(&self, mut reply: Vec<Row>) -> Result<Vec<Row>, Failure> {
         let proof = self.text.proof();

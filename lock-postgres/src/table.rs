@@ -1,5 +1,15 @@
 //! Finding, creating, repairing, migrating and cleaning the table.
 //!
+//! A caller chooses how recent its knowledge of the table must be:
+//!
+//! | Method | Reads the catalog | Fails if other clients may find another table |
+//! |---|---|---|
+//! | `layout` | only the first time | no |
+//! | `current_layout` | until the table is migrated | no |
+//! | `read_layout` | always | no |
+//! | `ensure_unambiguous` | until it has passed once | yes |
+//! | `read_unambiguous_layout` | always | yes |
+//!
 //! `docs/formats.md` lists the columns. Two of them are JSON arrays, which are a stored format too:
 //!
 //! - `holders` has an object `{"id", "ends", "at_most", "since"}` for each of several holders. The
@@ -51,28 +61,28 @@ impl Database {
         self.connections.ready().await?;
         let database = Arc::clone(self);
         // The caller's runtime may have no timers.
-        let examine = async move { timeout(LOGIN_TIMEOUT, boxed(database.examine())).await };
+        let read = async move { timeout(LOGIN_TIMEOUT, boxed(database.read_layout())).await };
         // The table may be created later. If it is not, the first request says so.
-        let _ = self.connections.spawn(boxed(examine)).await;
+        let _ = self.connections.spawn(boxed(read)).await;
         Ok(())
     }
 
     /// Waits for a connection, and looks up the table unless its layout is known. If this fails,
     /// nothing was changed.
-    pub(crate) async fn ready(&self) -> Result<Layout, BackendError> {
+    pub(crate) async fn layout(&self) -> Result<Layout, BackendError> {
         self.connections.ready().await?;
         match self.known_layout() {
             Some(layout) => Ok(layout),
             // Boxed, because it is rare.
-            None => boxed(self.examine()).await,
+            None => boxed(self.read_layout()).await,
         }
     }
 
-    /// Like [`ready`](Self::ready), for a request that would not notice a migration.
-    pub(crate) async fn present_layout(&self) -> Result<Layout, BackendError> {
+    /// Like [`layout`](Self::layout), for a request that would not notice a migration.
+    pub(crate) async fn current_layout(&self) -> Result<Layout, BackendError> {
         match self.known_layout() {
-            Some(Layout::Unmigrated) => boxed(self.examine()).await,
-            _ => self.ready().await,
+            Some(Layout::Unmigrated) => boxed(self.read_layout()).await,
+            _ => self.layout().await,
         }
     }
 
@@ -80,28 +90,34 @@ impl Database {
     /// a table that is created later stops no running process.
     pub(crate) async fn ensure_unambiguous(&self) -> Result<(), BackendError> {
         if !self.is_unambiguous() {
-            boxed(self.examine_unambiguous()).await?;
+            boxed(self.read_unambiguous_layout()).await?;
         }
         Ok(())
     }
 
     /// Reads the table's current state from the catalog.
-    pub(crate) async fn examine(&self) -> Result<Layout, BackendError> {
-        Ok(self.find().await?.layout)
+    pub(crate) async fn read_layout(&self) -> Result<Layout, BackendError> {
+        Ok(self.choose_table().await?.layout)
     }
 
-    /// Like [`examine`](Self::examine), but also fails if other clients may find another table.
-    pub(crate) async fn examine_unambiguous(&self) -> Result<Layout, BackendError> {
-        let choice = self.find().await?;
+    /// Like [`read_layout`](Self::read_layout), but also fails if other clients may find another
+    /// table.
+    pub(crate) async fn read_unambiguous_layout(&self) -> Result<Layout, BackendError> {
+        let choice = self.choose_table().await?;
         choice.ambiguity.map_or(Ok(choice.layout), Err)
     }
 
     /// Whether only the `search_path` selects the table among several.
     pub(crate) async fn is_selected_by_path(&self) -> bool {
-        self.table.schema().is_none() && self.find().await.is_ok_and(|choice| choice.has_several)
+        self.table.schema().is_none()
+            && self
+                .choose_table()
+                .await
+                .is_ok_and(|choice| choice.has_several)
     }
 
-    async fn find(&self) -> Result<Choice, BackendError> {
+    /// Chooses among the tables in the catalog, and remembers the result for later statements.
+    async fn choose_table(&self) -> Result<Choice, BackendError> {
         let rows = self.list_tables().await;
         let rows = rows.map_err(|failure| match BackendError::from(failure) {
             error if error.may_have_been_applied() => BackendError::transient(error.to_string()),
@@ -120,7 +136,7 @@ impl Database {
 
     /// Creates a migrated table, unless there is one that processes may use. Repairs such a table.
     pub(crate) async fn create_table(&self) -> Result<Layout, BackendError> {
-        match self.examine_unambiguous().await {
+        match self.read_unambiguous_layout().await {
             Err(error) if error.known_cause() == Some(BackendErrorCause::MissingTable) => {}
             Err(error) => return Err(error),
             Ok(layout) => return self.repair().await.map(|()| layout),
@@ -138,7 +154,10 @@ impl Database {
         );
         let created = self.change(&self.table, &create, "TABLE").await;
         // Another client may have created the table at the same time.
-        let choice = self.find().await.or_else(|error| created.and(Err(error)))?;
+        let choice = self
+            .choose_table()
+            .await
+            .or_else(|error| created.and(Err(error)))?;
         if choice.has_several {
             warn(
                 "the database now has several tables named fencelock, so a client that starts \
@@ -153,7 +172,7 @@ impl Database {
         if self.create_table().await? == Layout::Unmigrated {
             self.change(&self.texts.table(), MIGRATION, "MIGRATION")
                 .await?;
-            self.examine().await?;
+            self.read_layout().await?;
         }
         Ok(())
     }

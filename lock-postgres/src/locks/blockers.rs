@@ -79,7 +79,7 @@ impl Store {
     }
 
     pub(crate) async fn end_blockers(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
-        self.database.ready().await?;
+        self.database.layout().await?;
         let Some(blockers) = self.blockers(key).await? else {
             return Ok(None);
         };

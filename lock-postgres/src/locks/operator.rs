@@ -21,7 +21,7 @@ impl Store {
         wakes: bool,
     ) -> Result<Option<Forced>, BackendError> {
         // A table with hidden rows would look as if all locks were free.
-        self.database.examine().await?;
+        self.database.read_layout().await?;
         let rows = self
             .database
             .run_on_row(Route::Any, &statement::FORCE, vec![key.into()], WAITS)
@@ -42,7 +42,7 @@ impl Store {
         condition: &ForceCondition,
         wakes: bool,
     ) -> Result<ForceOutcome, BackendError> {
-        self.database.examine().await?;
+        self.database.read_layout().await?;
         let label = condition.label.as_ref().map(|label| format!(":{label}"));
         let token = condition.token.map(|token| token.to_string());
         let arguments = vec![
@@ -91,7 +91,7 @@ impl Store {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<(LockKey, Holder)>, BackendError> {
-        self.database.examine().await?;
+        self.database.read_layout().await?;
         let at_most = i64::try_from(at_most).unwrap_or(i64::MAX);
         let arguments = vec![Bytes(prefix.to_owned()), Number(at_most)];
         let rows = self.database.run(Route::Own, &statement::LIST, arguments);
@@ -110,7 +110,7 @@ impl Store {
         prefix: &str,
         at_most: usize,
     ) -> Result<Vec<LockKey>, BackendError> {
-        self.database.examine().await?;
+        self.database.read_layout().await?;
         let (mut jobs, mut last) = (JobKeys::new(prefix, at_most), String::new());
         // A job has several keys, so one page may not be enough.
         while !jobs.is_full() {

@@ -78,10 +78,10 @@ impl Store {
 
 /// Returns the row of `sql/inspect.sql` for each of `keys`.
 async fn inspect_together(database: &Database, keys: &[LockKey]) -> Result<Vec<Row>, BackendError> {
-    let layout = database.ready().await?;
+    let layout = database.layout().await?;
     let rows = run(database, &statement::INSPECT, keys).await?;
     let may_have_changed = rows.iter().any(|row| row.is_true(4));
-    if may_have_changed && database.examine().await? != layout {
+    if may_have_changed && database.read_layout().await? != layout {
         return run(database, &statement::INSPECT, keys).await;
     }
     Ok(rows)
@@ -91,7 +91,7 @@ async fn details_together(
     database: &Database,
     keys: &[LockKey],
 ) -> Result<Vec<LockDetails>, BackendError> {
-    let has_queues = database.examine().await? == Layout::Migrated;
+    let has_queues = database.read_layout().await? == Layout::Migrated;
     let mut locks = vec![LockDetails::new(Vec::new(), has_queues.then(Vec::new)); keys.len()];
     for row in run(database, &statement::DETAILS, keys).await? {
         let index = usize::try_from(row.unsigned(7)).unwrap_or(usize::MAX);

@@ -11,6 +11,8 @@
 //! The invariant: an attempt that observes the pause is sent only over a connection that was
 //! inspected itself, and only while the last inspection of its timeline is valid and shows no
 //! pause. Each connection is inspected, because in a failover they can lead to different servers.
+//! A pooler can change the server behind an open connection, so there the attempt's own statement
+//! checks that the timeline is the inspected one.
 
 mod reports;
 
@@ -25,7 +27,7 @@ use lock_core::backend::{BackendError, BackendErrorKind, Moment};
 
 use crate::connections::{Server, Session};
 use crate::database::WAITS;
-use crate::error::{Failure, ServerError, unexpected_answer};
+use crate::error::{Failure, ServerError, code, unexpected_answer};
 use crate::request::Request;
 use crate::row::Row;
 use crate::statement::{self, Argument, Layout, Texts};
@@ -63,7 +65,11 @@ struct Inspection {
 /// The result of an inspection.
 #[derive(Clone)]
 pub(crate) enum Status {
-    Granting,
+    /// The setting is zero.
+    Off,
+    Granting {
+        timeline: u64,
+    },
     Paused(Pause),
     /// The server denies the inspection, with this error. It grants locks without a pause.
     Uncovered(Arc<ServerError>),
@@ -74,8 +80,8 @@ impl Inspection {
         lock(&session.marker).as_ref() == Some(&self.marker)
     }
 
-    /// A pooler can keep a connection open through a failover, so each inspection expires. A holder
-    /// may have reported during a pause, so the end of a pause needs a new inspection too.
+    /// Each inspection expires, so that the marker stays recent. A holder may have reported during
+    /// a pause, so the end of a pause needs a new inspection too.
     fn is_valid(&self, now: &Moment) -> bool {
         let has_pause_ended =
             matches!(&self.status, Status::Paused(pause) if pause.end.left(now).is_zero());
@@ -115,7 +121,10 @@ impl Recovery {
             }
         };
         let denial = match status {
-            Status::Granting => return session.run(request).await,
+            Status::Granting { timeline } if !session.connection.is_direct() => {
+                return self.run_on_timeline(session, &request, timeline).await;
+            }
+            Status::Off | Status::Granting { .. } => return session.run(request).await,
             Status::Paused(pause) => return Err(pause.error(&self.server).into()),
             Status::Uncovered(denial) => denial,
         };
@@ -132,6 +141,36 @@ impl Recovery {
         rows
     }
 
+    /// Runs an attempt only if the server has `timeline`. Otherwise it inspects the new server, and
+    /// the attempt counts as not sent.
+    async fn run_on_timeline(
+        &self,
+        session: &Session,
+        request: &Request,
+        timeline: u64,
+    ) -> Result<Vec<Row>, Failure> {
+        let text = self.texts.on_timeline(&request.text, timeline);
+        let failure = match session.run(Arc::new(request.with_text(text))).await {
+            Err(failure) if failure.has_code(code::OTHER_TIMELINE) => failure,
+            rows => return rows,
+        };
+        *lock(&session.marker) = None;
+        Err(match boxed(self.status(session)).await? {
+            Status::Paused(pause) => pause.error(&self.server).into(),
+            // The pooler alternates between servers, or the error is that of a trigger.
+            Status::Granting { timeline: found } if found == timeline => failure,
+            _ => Failure::NotSent,
+        })
+    }
+
+    /// Returns the rest of a recovery from the rows of `sql/pause.sql`.
+    pub(crate) fn pause_left(&self, rows: &[Row]) -> Result<Option<Duration>, Failure> {
+        Ok(match self.decide(rows)?.status {
+            Status::Paused(pause) => pause.recovery_left(),
+            _ => None,
+        })
+    }
+
     /// Describes a server that has rejected the inspection with `denial`.
     pub(crate) fn uncovered(&self, denial: &ServerError) -> String {
         format!(
@@ -143,7 +182,7 @@ impl Recovery {
 
     fn known_status(&self, session: &Session) -> Option<Status> {
         if self.setting.is_off() {
-            return Some(Status::Granting);
+            return Some(Status::Off);
         }
         let last = lock(&self.last_inspection);
         let last = last.as_ref()?;
@@ -201,7 +240,7 @@ impl Recovery {
             None => (String::new(), Duration::ZERO),
         };
         let lifetime = RecoveryPause::MARKER_LIFETIME;
-        let arguments = vec![Argument::Bytes(marker), age.into(), lifetime.into()];
+        let arguments = vec![lifetime.into(), Argument::Bytes(marker), age.into()];
         let text = self.texts.get(&statement::RECOVERY, Layout::Unmigrated);
         Request::new(text, arguments)
     }
@@ -218,12 +257,13 @@ impl Recovery {
             restart: None,
             promotion: age(3),
         };
+        let timeline = row.unsigned(4);
         let at = Moment::now();
         let pause = self.setting.decide(&history, &at);
         Ok(Inspection {
             at,
             marker: row.key(0).ok_or_else(unexpected_answer)?,
-            status: pause.map_or(Status::Granting, Status::Paused),
+            status: pause.map_or(Status::Granting { timeline }, Status::Paused),
         })
     }
 }

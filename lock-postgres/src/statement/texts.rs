@@ -14,12 +14,17 @@ pub(crate) struct Texts(Mutex<Cache>);
 struct Cache {
     table: TableName,
     texts: HashMap<((&'static str, bool), Layout), Arc<Text>>,
+    /// By the hash of the text without the check, and the timeline.
+    on_timelines: HashMap<(u64, u64), Arc<Text>>,
 }
 
 impl Texts {
     pub(crate) fn new(table: TableName) -> Self {
-        let texts = HashMap::new();
-        Self(Mutex::new(Cache { table, texts }))
+        Self(Mutex::new(Cache {
+            table,
+            texts: HashMap::new(),
+            on_timelines: HashMap::new(),
+        }))
     }
 
     pub(crate) fn table(&self) -> TableName {
@@ -35,8 +40,15 @@ impl Texts {
     }
 
     pub(crate) fn get(&self, statement: &'static Statement, layout: Layout) -> Arc<Text> {
-        let Cache { table, texts } = &mut *lock(&self.0);
+        let Cache { table, texts, .. } = &mut *lock(&self.0);
         let text = texts.entry((statement.id(), layout));
         Arc::clone(text.or_insert_with(|| Arc::new(statement.text(table, layout))))
+    }
+
+    /// Returns `text` with a check that the server has `timeline`.
+    pub(crate) fn on_timeline(&self, text: &Text, timeline: u64) -> Arc<Text> {
+        let mut cache = lock(&self.0);
+        let checked = cache.on_timelines.entry((text.hash, timeline));
+        Arc::clone(checked.or_insert_with(|| Arc::new(text.on_timeline(timeline))))
     }
 }

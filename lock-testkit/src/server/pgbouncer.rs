@@ -40,7 +40,7 @@ impl PgBouncer {
     /// As [`start`](Self::start).
     #[must_use]
     pub fn start_with_password(server: &PostgresServer, password: &str) -> Self {
-        Self::launched(server, password, SESSIONS)
+        Self::launched(server.port(), password, SESSIONS)
     }
 
     /// Starts a pooler with one session for each user, so that a client finds all settings that
@@ -51,13 +51,23 @@ impl PgBouncer {
     /// As [`start`](Self::start).
     #[must_use]
     pub fn start_with_one_session(server: &PostgresServer) -> Self {
-        Self::launched(server, "", 1)
+        Self::launched(server.port(), "", 1)
     }
 
-    fn launched(server: &PostgresServer, password: &str, sessions: u32) -> Self {
+    /// Starts a pooler for the server behind a port of 127.0.0.1, such as that of a proxy.
+    ///
+    /// # Panics
+    ///
+    /// As [`start`](Self::start).
+    #[must_use]
+    pub fn start_for_port(server_port: u16) -> Self {
+        Self::launched(server_port, "", SESSIONS)
+    }
+
+    fn launched(server_port: u16, password: &str, sessions: u32) -> Self {
         let method = if password.is_empty() { "trust" } else { "md5" };
         let (directory, port) = (Directory::new(), Port::free());
-        let mut settings = format!("[databases]\n* = host=127.0.0.1 port={}\n", server.port());
+        let mut settings = format!("[databases]\n* = host=127.0.0.1 port={server_port}\n");
         let _ = write!(
             settings,
             "[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {}\nunix_socket_dir =\n\

@@ -135,6 +135,52 @@ async fn no_kind_of_client_gets_a_lock_that_the_standby_lacks() {
 }
 
 #[tokio::test]
+async fn a_pooler_that_keeps_the_connection_open_does_not_hide_the_promotion() {
+    let mut pair = Pair::start().await;
+    let pooler = PgBouncer::start_for_port(pair.endpoint.port());
+    let rivals = [(); 3].map(|()| client(&pooler.url(), TTL));
+    for rival in &rivals {
+        round_trip(rival).await;
+    }
+    let _guard = lock(&client(&pooler.url(), TTL)).acquire().await.unwrap();
+    pair.fail_over();
+    // The pooler notices that its sessions have ended, before a rival's request could fail.
+    assert!(has_full_pause(&client(&pooler.url(), TTL)).await);
+    let [alone, batched, reader] = &rivals;
+    assert!(has_full_pause(alone).await);
+    let keys = Vec::from_iter((0..20).map(|number| key(&format!("k{number}"))));
+    let me = owner();
+    let attempt = |key| pause_for(batched, AcquireRequest::new(key, &me, TTL));
+    assert!(!join_all(keys.iter().map(attempt)).await.contains(&None));
+    assert!(pause_for(reader, shared(&key("k"), &me)).await.is_some());
+    assert_eq!(pair.standby.sql("SELECT count(owner) FROM fencelock"), "0");
+}
+
+#[tokio::test]
+async fn a_pooled_client_that_was_idle_during_the_pause_gets_its_lock_at_the_first_attempt() {
+    let mut pair = Pair::start().await;
+    let pooler = PgBouncer::start_for_port(pair.endpoint.port());
+    let idle = client(&pooler.url(), SECOND);
+    round_trip(&idle).await;
+    pair.fail_over();
+    let busy = lock(&client(&pooler.url(), SECOND));
+    busy.acquire().await.unwrap().release().await.unwrap();
+    take(&idle, &key("other"), &owner()).await;
+}
+
+#[tokio::test]
+async fn an_operator_sees_the_pause_and_writes_nothing() {
+    let mut pair = Pair::start().await;
+    let pause_left = async |url: &str| client(url, TTL).pause_left("", None).await.unwrap();
+    assert_eq!(pause_left(&pair.url()).await, None);
+    pair.fail_over();
+    let rows = "SELECT key, ends FROM fencelock ORDER BY key";
+    let before = pair.standby.sql(rows);
+    assert!(pause_left(&pair.url()).await > Some(TTL / 2));
+    assert_eq!(pair.standby.sql(rows), before);
+}
+
+#[tokio::test]
 async fn a_waiter_gets_the_lock_after_the_deadline_of_its_holder() {
     let mut pair = Pair::start().await;
     let pause = 2 * SECOND;
