@@ -2,10 +2,12 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Boxed, CredentialsSource, LoginPauses, Logins, Reconnecting, boxed};
+use lock_core::backend::kit::{
+    Boxed, CredentialsSource, LoginPauses, Logins, Reconnecting, RecoveryPause, boxed,
+};
 use lock_core::backend::{BackendError, SharedRuntime, plaintext_password};
 use lock_record::RecordBackend;
 use tokio::sync::watch;
@@ -122,6 +124,7 @@ impl MysqlBackend {
             url: url.as_ref().to_owned(),
             credentials: None,
             margin: None,
+            recovery_pause: None,
         }
     }
 
@@ -169,6 +172,7 @@ impl MysqlBackend {
 /// | Parameter | Meaning |
 /// |---|---|
 /// | `table` | the name of the table, by default `fencelock`. It may contain ASCII letters, digits and `_` |
+/// | `recovery_pause` | the length of the [recovery pause](Self::with_recovery_pause), such as `10s` or `0` |
 /// | `socket` | the path of a Unix socket, in place of the host. It uses no TLS |
 /// | `ssl-mode` | `disabled`, `preferred` (the default), `required`, `verify_ca` or `verify_identity` |
 /// | `ssl-ca` | the CA certificates as PEM, in place of those of the system |
@@ -197,6 +201,7 @@ pub struct MysqlBackendBuilder {
     url: String,
     credentials: Option<CredentialsSource>,
     margin: Option<Duration>,
+    recovery_pause: Option<RecoveryPause>,
 }
 
 impl MysqlBackendBuilder {
@@ -219,6 +224,15 @@ impl MysqlBackendBuilder {
     /// that triggers the read.
     pub const fn with_margin(mut self, margin: Duration) -> Self {
         self.margin = Some(margin);
+        self
+    }
+
+    /// Sets how long a promoted replica grants no new lock, instead of `recovery_pause` in the URL.
+    /// Default: 30 s, the default ttl. Use the same length in all processes.
+    ///
+    /// Zero turns the pause off, which is safe if a failover loses no commits.
+    pub const fn with_recovery_pause(mut self, length: Duration) -> Self {
+        self.recovery_pause = Some(RecoveryPause::new(length));
         self
     }
 
@@ -250,7 +264,9 @@ impl MysqlBackendBuilder {
     ///
     /// If the URL is invalid, or a certificate that it names cannot be read.
     pub fn connect_lazy(self) -> Result<MysqlBackend, BackendError> {
-        let (url, credentials) = (Url::parse(&self.url)?, self.credentials);
+        let mut url = Url::parse(&self.url)?;
+        url.recovery_pause = self.recovery_pause.unwrap_or(url.recovery_pause);
+        let credentials = self.credentials;
         let has_password = credentials.is_some() || !url.password.is_empty();
         if has_password && !url.is_local() && url.tls.mode < Mode::Required {
             let advice = "add ssl-mode=required to the URL, and also ssl-ca if the server's \
@@ -262,6 +278,7 @@ impl MysqlBackendBuilder {
             logins: Logins::new(LoginPauses::counting_handshakes(), credentials),
             at_limit: watch::Sender::default(),
             is_denied: false.into(),
+            last_server: Mutex::default(),
         };
         login.tls()?;
         let no_thread = || BackendError::transient("cannot start the library's background thread");

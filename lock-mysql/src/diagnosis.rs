@@ -4,10 +4,12 @@ use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::{BackendError, BackendErrorKind};
 
 use crate::error::DUMP_ADVICE;
+use crate::login::SEVERAL_PRIMARIES;
+use crate::recovery::Recovery;
 use crate::table::Table;
 use crate::url::Mode;
 
-pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
+pub(crate) async fn diagnose(table: &Table, recovery: &Recovery) -> Vec<Finding> {
     if let Err(error) = table.server.get().await {
         let mut finding = Finding::not_connected(&error);
         finding.advice = error.advice().map(Into::into).or(finding.advice);
@@ -46,6 +48,7 @@ pub(crate) async fn diagnose(table: &Table) -> Vec<Finding> {
         let error = error.with_prefix("the rows of old locks are not deleted");
         findings.push(finding("rights", Verdict::Warning, error));
     }
+    findings.push(recovery.diagnose().await);
     findings.extend(diagnose_backups(table).await);
     let settings = table
         .query("SHOW GLOBAL VARIABLES".into())
@@ -83,7 +86,7 @@ fn warning(setting: &str, has_binary_log: bool) -> Option<Finding> {
         }
         // Recovery rolls back the commits that the binary log lacks.
         "sync_binlog=0" if has_binary_log => ("durability", "a crash", make_durable),
-        "wsrep_on=ON" | "group_replication_single_primary_mode=OFF" => (
+        _ if SEVERAL_PRIMARIES.contains(&setting) => (
             "hosts",
             "connecting clients to different primaries",
             "connect all clients to the same node of the cluster",

@@ -12,6 +12,7 @@
 //! | `backend` | the public types |
 //! | `ordered`, `queue`, `queue_session`, `watch` | FIFO order and wake-ups |
 //! | `store`, `diagnosis` | the `RecordStore`, and the findings of `check` |
+//! | `recovery`, `marker` | the pause after a failover |
 //! | `table` | the statements |
 //! | `pool`, `login`, `tls`, `wire` | connections |
 //! | `url`, `error` | URLs, and what an error means |
@@ -21,10 +22,12 @@ mod check;
 mod diagnosis;
 mod error;
 mod login;
+mod marker;
 mod ordered;
 mod pool;
 mod queue;
 mod queue_session;
+mod recovery;
 mod store;
 mod table;
 #[cfg_attr(not(feature = "tls"), path = "no_tls.rs")]

@@ -1,6 +1,7 @@
 //! Opens a connection to a server that accepts writes.
 
 use std::io;
+use std::sync::Mutex;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
@@ -17,6 +18,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 use crate::error::{Failure, READ_ONLY};
+use crate::pool::Identity;
 use crate::tls::{self, Tls};
 use crate::url::{Mode, Url};
 use crate::wire::{Stream, Wire, unexpected};
@@ -35,6 +37,15 @@ const SESSION: [&str; 2] = [
     "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ",
 ];
 
+/// A `SELECT` would fail for the variables that a server lacks.
+const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', \
+    'innodb_read_only', 'server_id', 'wsrep_on', 'group_replication_single_primary_mode')";
+
+/// The settings of a cluster in which each node accepts writes. It loses no commit when a client
+/// moves to another node, which is an ordinary event there.
+pub(crate) const SEVERAL_PRIMARIES: [&str; 2] =
+    ["wsrep_on=ON", "group_replication_single_primary_mode=OFF"];
+
 /// A middlebox may drop a connection that is idle for minutes.
 const KEEPALIVE: Duration = Duration::from_secs(30);
 
@@ -48,6 +59,8 @@ pub(crate) struct Login {
     pub(crate) at_limit: watch::Sender<Option<Moment>>,
     /// Whether the last statement lacked a permission. Further connections would only add logins.
     pub(crate) is_denied: AtomicBool,
+    /// The server that has got the last statement.
+    pub(crate) last_server: Mutex<Identity>,
 }
 
 impl Login {
@@ -181,16 +194,22 @@ impl Login {
         for statement in SESSION {
             wire.query(statement).await?;
         }
+        let settings = wire.query(SETTINGS).await?.rows;
+        let settings = Vec::from_iter(settings.iter().map(|row| row.join("=")));
         // Check explicitly, because `read_only` does not stop an administrator's writes.
-        let modes = wire.query("SELECT @@read_only, @@innodb_read_only").await?;
-        let is_writable = modes
-            .rows
-            .concat()
-            .iter()
-            .all(|it| it == "0" || it == "OFF");
-        is_writable
-            .then_some(wire)
-            .ok_or(Failure::Refused(READ_ONLY))
+        let is_read_only = |setting: &String| {
+            let mode = setting.split_once("read_only=");
+            mode.is_some_and(|(_, mode)| mode != "OFF" && mode != "0")
+        };
+        if settings.iter().any(is_read_only) {
+            return Err(Failure::Refused(READ_ONLY));
+        }
+        let is_cluster = settings.iter().any(|it| SEVERAL_PRIMARIES.contains(&&**it));
+        if !is_cluster && !self.url.recovery_pause.is_off() {
+            let server_id = |setting: &String| setting.strip_prefix("server_id=")?.parse().ok();
+            wire.server_id = settings.iter().find_map(server_id);
+        }
+        Ok(wire)
     }
 }
 

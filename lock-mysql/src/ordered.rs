@@ -2,18 +2,20 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::time::Duration;
 
 use lock_core::backend::{
-    AcquireRequest, Attempt, BackendError, Capabilities, LockBackend as _, LockKey, Owner,
-    Ownership, Place, Wakeups,
+    AcquireRequest, Attempt, BackendError, Capabilities, Holders, LockBackend as _, LockKey, Owner,
+    Ownership, Place, RenewRequest, Wakeups,
 };
 use lock_record::RecordBackend;
 
 use crate::queue::Queue;
 use crate::queue_session::HEARTBEAT;
+use crate::recovery::Recovery;
 use crate::store::Rows;
 
-/// Replaces the methods of [`RecordBackend`] that concern waiters.
+/// Replaces the methods of [`RecordBackend`] that concern waiters or the recovery pause.
 #[derive(Debug, Clone)]
 pub(crate) struct OrderedRecords {
     pub(crate) records: Arc<RecordBackend<Rows>>,
@@ -29,6 +31,11 @@ impl OrderedRecords {
         if self.has_wakeups {
             self.records.store().table.ask_for_turns();
         }
+        let recovery = self.recovery();
+        let mut admitted = None;
+        if request.observes_pause() {
+            admitted = Some(recovery.admit().await?);
+        }
         let yields =
             self.has_wakeups && (self.queue.yields(&request) || self.awaits_claim(&request).await);
         // The records grant a reserved lock to a request with any place.
@@ -37,6 +44,8 @@ impl OrderedRecords {
         let mut attempt = attempt.await?;
         match &mut attempt {
             Attempt::Granted(grant) => {
+                admitted.map_or(Ok(()), |server| recovery.confirm(server))?;
+                recovery.note_use(request.key, request.ttl);
                 let token = grant.fencing.map(|tokens| tokens.last());
                 self.queue.granted(&request, token).await;
             }
@@ -65,6 +74,16 @@ impl OrderedRecords {
         claim.is_some_and(|claim| self.queue.awaits(request.place, claim))
     }
 
+    pub(crate) async fn renew<'a>(
+        &self,
+        renewals: &'a [RenewRequest<'a>],
+    ) -> Vec<Result<Ownership, BackendError>> {
+        if let Some(longest) = renewals.iter().max_by_key(|renewal| renewal.held_for()) {
+            self.recovery().note_use(longest.key, longest.held_for());
+        }
+        self.records.renew(renewals).await
+    }
+
     pub(crate) async fn release(
         &self,
         key: &LockKey,
@@ -78,7 +97,25 @@ impl OrderedRecords {
     /// `order` is not declared: only a few of a client's waiters are queued, and a waiter cannot
     /// overtake another even if the lock has room for both.
     pub(crate) fn capabilities(&self) -> Capabilities {
-        self.records.capabilities().with_wakeups(self.has_wakeups)
+        let capabilities = self.records.capabilities().with_wakeups(self.has_wakeups);
+        capabilities.with_recovery_pause(self.recovery().setting().capability())
+    }
+
+    pub(crate) fn add_holders(&self, holders: Holders) {
+        self.recovery().watcher.add_holders(holders);
+    }
+
+    /// All locks have one marker.
+    pub(crate) async fn pause_left(
+        &self,
+        _prefix: &str,
+        _name: Option<&str>,
+    ) -> Result<Option<Duration>, BackendError> {
+        self.recovery().pause_left().await
+    }
+
+    fn recovery(&self) -> &Arc<Recovery> {
+        &self.records.store().recovery
     }
 
     pub(crate) fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {

@@ -1,13 +1,14 @@
 //! Up to eight connections take statements from one queue, on the connection thread. A statement
 //! runs to completion even if its caller is cancelled, so a timeout does not close a connection.
-//! `Reconnecting` of lock-core replaces an unresponsive pool as a whole.
+//! `Reconnecting` of lock-core replaces an unresponsive pool as a whole. All connections of a
+//! pool lead to one server.
 
 use std::fmt;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use lock_core::backend::kit::{Connect, PendingReply, Reconnecting, boxed};
+use lock_core::backend::kit::{Connect, PendingReply, Reconnecting, boxed, lock};
 use lock_core::backend::{BackendError, Moment};
 use tokio::runtime::Handle;
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot, watch};
@@ -27,7 +28,18 @@ type Request = (String, oneshot::Sender<Result<Reply, Failure>>);
 
 pub(crate) struct Server(pub(crate) Arc<Login>);
 
+/// Which server the client uses. A value is not repeated if the client returns to a server.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Identity {
+    /// See [`Wire::server_id`].
+    pub(crate) server_id: Option<u32>,
+    changes: u64,
+}
+
 pub(crate) struct Pool {
+    server_id: Option<u32>,
+    /// Whether a further connection has found that the address leads to another server.
+    is_outdated: Arc<AtomicBool>,
     requests: mpsc::UnboundedSender<Request>,
     queue: Weak<Queue>,
     further: Arc<Semaphore>,
@@ -80,6 +92,8 @@ impl Connect for Server {
             alive: watch::Sender::new(()),
         });
         let pool = Pool {
+            server_id: wire.server_id,
+            is_outdated: Arc::default(),
             requests,
             queue: Arc::downgrade(&queue),
             further: Arc::new(Semaphore::new(EXTRA_CONNECTIONS)),
@@ -91,7 +105,7 @@ impl Connect for Server {
     }
 
     fn is_usable(&self, pool: &Pool) -> bool {
-        !pool.requests.is_closed()
+        !pool.requests.is_closed() && !pool.is_outdated.load(Ordering::Relaxed)
     }
 
     fn hedge_after(&self) -> Option<Duration> {
@@ -105,8 +119,30 @@ impl fmt::Display for Server {
     }
 }
 
+/// Returns the server that gets the next statement. This connects if no connection is open.
+pub(crate) async fn identity(server: &Reconnecting<Server>) -> Result<Identity, BackendError> {
+    Ok(server.connector().switch_to(&*server.get().await?))
+}
+
+/// The server that has got the last statement.
+pub(crate) fn last_identity(server: &Reconnecting<Server>) -> Identity {
+    *lock(&server.connector().0.last_server)
+}
+
+impl Server {
+    fn switch_to(&self, pool: &Pool) -> Identity {
+        let mut last = lock(&self.0.last_server);
+        if last.server_id != pool.server_id {
+            last.server_id = pool.server_id;
+            last.changes = last.changes.wrapping_add(1);
+        }
+        *last
+    }
+}
+
 pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
     let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
+    server.connector().switch_to(&pool);
     let sent = Moment::now();
     let mut watch = SilenceWatch {
         pending: None,
@@ -167,10 +203,17 @@ impl Pool {
             return;
         };
         let queue = Weak::clone(&self.queue);
+        let server_id = self.server_id;
+        let is_outdated = Arc::clone(&self.is_outdated);
         self.runtime.spawn(boxed(async move {
             let (Ok(wire), Some(queue)) = (login.open().await, queue.upgrade()) else {
                 return sleep(PACE).await;
             };
+            if wire.server_id != server_id {
+                is_outdated.store(true, Ordering::Relaxed);
+                drop(queue);
+                return wire.quit(PACE).await;
+            }
             queue.serve(wire, EXTRA_CONNECTION_LIFETIME).await;
             drop(permit);
         }));

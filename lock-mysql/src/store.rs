@@ -1,5 +1,7 @@
 //! The table as a `RecordStore`.
 
+use std::sync::Arc;
+
 use async_trait::async_trait;
 use lock_core::backend::force::Finding;
 use lock_core::backend::kit::{Batches, boxed};
@@ -7,6 +9,7 @@ use lock_core::backend::{BackendError, Capabilities, LockKey, SharedRuntime};
 use lock_record::{BatchOutcome, Draft, RecordStore, Stamp, Stored, WriteOutcome};
 
 use crate::diagnosis::diagnose;
+use crate::recovery::Recovery;
 use crate::table::{Table, Version, Write};
 
 /// On average, one in this many new rows starts a cleanup.
@@ -24,6 +27,7 @@ const MAX_BATCHED_BYTES: usize = 3000;
 #[derive(Debug)]
 pub(crate) struct Rows {
     pub(crate) table: Table,
+    pub(crate) recovery: Arc<Recovery>,
     runtime: SharedRuntime,
     reads: Batches<(), LockKey, Option<Stored<Version>>>,
     /// Grouped by whether they create a row.
@@ -33,6 +37,7 @@ pub(crate) struct Rows {
 impl Rows {
     pub(crate) fn new(table: Table, runtime: SharedRuntime) -> Self {
         Self {
+            recovery: Recovery::new(table.clone()),
             table,
             runtime,
             reads: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),
@@ -150,7 +155,7 @@ impl RecordStore for Rows {
     }
 
     async fn diagnose(&self, _key: &LockKey) -> Vec<Finding> {
-        diagnose(&self.table).await
+        diagnose(&self.table, &self.recovery).await
     }
 
     fn is_reserved(&self, version: &Version) -> bool {

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use lock_core::backend::kit::{HostPort, UrlParts, invalid_url, misplaced_password};
+use lock_core::backend::kit::{HostPort, RecoveryPause, UrlParts, invalid_url, misplaced_password};
 use lock_core::backend::{BackendError, plaintext_password};
 
 /// The schemes, without the `jdbc:` before them and the `+driver` of SQLAlchemy after them.
@@ -26,6 +26,7 @@ pub(crate) struct Url {
     pub(crate) database: String,
     pub(crate) table: String,
     pub(crate) tls: Security,
+    pub(crate) recovery_pause: RecoveryPause,
 }
 
 #[derive(Default)]
@@ -75,6 +76,7 @@ impl Url {
             database: UrlParts::decode(parts.path.strip_prefix('/').unwrap_or_default())?,
             table: "fencelock".into(),
             tls: Security::default(),
+            recovery_pause: RecoveryPause::default(),
         };
         // If there are several TLS settings, the strictest wins.
         let mut strictest = None;
@@ -132,6 +134,7 @@ impl Url {
                     "a table name must have 1 to 64 ASCII letters, digits or _",
                 ));
             }
+            "recoverypause" => self.recovery_pause = value.parse()?,
             "user" => self.user = value,
             "socket" | "unixsocket" => self.socket = Some(value),
             "sslmode" => return mode(&value).map(Some),
@@ -180,7 +183,9 @@ fn foreign_mode(name: &str, value: &str) -> Result<Option<Mode>, &'static str> {
             "has a value that is not supported: certificate verification cannot be turned off; \
              configure TLS with ssl-mode and ssl-ca",
         ),
-        _ => Err("is unknown: use table, socket, ssl-mode, ssl-ca, ssl-cert and ssl-key"),
+        _ => Err(
+            "is unknown: use table, socket, recovery_pause, ssl-mode, ssl-ca, ssl-cert and ssl-key",
+        ),
     }
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct Reply {
 
 pub(crate) struct Wire {
     pub(crate) stream: Box<dyn Stream>,
+    /// The `server_id` that the login has read. `None` if the server needs no recovery pause.
+    pub(crate) server_id: Option<u32>,
     codec: PacketCodec,
     input: BytesMut,
 }
@@ -44,6 +46,7 @@ impl Wire {
     pub(crate) fn new(stream: Box<dyn Stream>) -> Self {
         Self {
             stream,
+            server_id: None,
             codec: PacketCodec::default(),
             input: BytesMut::new(),
         }

@@ -155,7 +155,13 @@ async fn readers_pass_and_a_semaphore_or_a_forced_lock_fails_in_any_sql_mode() {
         };
         readers.iter().try_for_each(check).unwrap();
         assert_fails(check(&permit), "a semaphore cannot be checked");
-        let guard = locks.lock(("forced", mode)).acquire().await.unwrap();
+        // Only the statement may notice the loss.
+        let lock = locks.lock(("forced", mode));
+        let guard = lock
+            .with_renewal(lock_core::RenewalPolicy::never())
+            .acquire()
+            .await
+            .unwrap();
         check(&guard).unwrap();
         backend.force_release(guard.key()).await.unwrap();
         assert_fails(check(&guard), LOST);

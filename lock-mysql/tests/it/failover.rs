@@ -11,7 +11,7 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use crate::support::*;
 
 /// A primary and its replica. `app` has all permissions, so `read_only` does not stop it.
-async fn replicating(format: &str) -> [MysqlServer; 2] {
+pub(crate) async fn replicating(format: &str) -> [MysqlServer; 2] {
     let servers = [1, 2].map(|id| {
         let (id, format) = (
             format!("--server-id={id}"),
@@ -52,7 +52,8 @@ async fn an_administrator_leaves_a_primary_that_was_demoted() {
     for format in ["ROW", "MIXED", "STATEMENT"] {
         let [old, new] = replicating(format).await;
         let address = TcpProxy::start(old.port());
-        let client = async || Locks::new(MysqlBackend::connect(url(address.port())).await.unwrap());
+        let url = url(address.port()) + "&recovery_pause=0";
+        let client = async || Locks::new(MysqlBackend::connect(&url).await.unwrap());
         let (renews, creates) = (client().await, client().await);
         let held = renews.lock("held").acquire().await.unwrap();
         held.extend(SECOND).await.unwrap();
@@ -87,7 +88,7 @@ async fn a_client_leaves_a_node_that_answers_with_an_unknown_error() {
         .acquire()
         .await
         .unwrap();
-    assert_eq!(good.sql("SELECT name FROM shop.fencelock"), "k");
+    assert_eq!(good.sql(LOCK_NAMES), "k");
 }
 
 #[tokio::test]

@@ -14,6 +14,7 @@ mod mistakes;
 mod operations;
 mod plugins;
 mod queue;
+mod recovery;
 mod rejections;
 mod settings;
 #[allow(dead_code, unused_imports, reason = "each test target needs a part")]

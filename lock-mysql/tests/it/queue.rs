@@ -59,6 +59,11 @@ async fn until_queued(server: &MysqlServer, behind: usize) {
 #[tokio::test(flavor = "multi_thread")]
 async fn nine_waiters_are_served_in_order_and_write_nothing_meanwhile() {
     let (server, served) = (start(), Arc::new(Mutex::new(Vec::new())));
+    // With a recovery pause, the holder's checks would count as writes.
+    let client = async |port| {
+        let backend = MysqlBackend::connect(url(port) + "&recovery_pause=0");
+        patient(backend.await.unwrap())
+    };
     let holder = client(server.port()).await.lock("k");
     let (guard, mut waiters) = (holder.acquire().await.unwrap(), Vec::new());
     let writes = || status(&server, "Com_update") + status(&server, "Com_insert");
@@ -80,7 +85,7 @@ async fn nine_waiters_are_served_in_order_and_write_nothing_meanwhile() {
     let _again = holder.acquire().await.unwrap();
     assert_eq!(*served.lock().unwrap(), Vec::from_iter(0..9));
     // A waiter that sees other holders come and go needs no claim.
-    assert_eq!(server.sql("SELECT name FROM shop.fencelock"), "k");
+    assert_eq!(server.sql(LOCK_NAMES), "k");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -13,7 +13,7 @@ async fn a_lock_is_committed_although_each_session_begins_with_a_transaction() {
     server.sql("SET GLOBAL init_connect = 'START TRANSACTION'");
     let locks = Locks::new(MysqlBackend::connect(server.url()).await.unwrap());
     let _guard = locks.lock("k").acquire().await.unwrap();
-    assert_eq!(server.sql("SELECT name FROM shop.fencelock"), "k");
+    assert_eq!(server.sql(LOCK_NAMES), "k");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -29,7 +29,7 @@ async fn a_batch_of_long_records_fits_into_a_packet_of_one_megabyte() {
         readers.extend(join_all((0..128).map(read)).await);
     }
     assert_eq!(
-        server.sql("SELECT MIN(LENGTH(record)) > 8192 FROM shop.fencelock"),
+        server.sql("SELECT MIN(LENGTH(record)) > 8192 FROM shop.fencelock WHERE name LIKE 'k:%'"),
         "1"
     );
 }

@@ -8,6 +8,10 @@ use lock_testkit::server::MysqlServer;
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
 
+/// Selects the names of all rows except the marker of the recovery pause.
+pub(crate) const LOCK_NAMES: &str =
+    "SELECT name FROM shop.fencelock WHERE name <> '{server}:fencelock:recovery'";
+
 /// For all tests that do not disturb their server.
 pub(crate) static SHARED: LazyLock<MysqlServer> = LazyLock::new(start);
 
