@@ -2,6 +2,7 @@
 //! and release the lock. `lead` starts over after it loses the lock.
 
 mod background;
+mod deadline;
 mod environment;
 mod held;
 mod nesting;
@@ -20,6 +21,7 @@ use tokio::select;
 use tokio::time::{sleep, timeout};
 
 use self::background::{BackgroundWait, Progress, decides_success};
+use self::deadline::{deadline, settled_deadline, time_until};
 use self::environment::environment;
 use self::held::Held;
 use crate::exit;
@@ -29,7 +31,6 @@ use crate::options::run_args::Run;
 use crate::options::times::divide;
 use crate::store::{Connecting, Store};
 use crate::supervisor::command::{Plan, Running, Termination};
-use crate::supervisor::enforcer;
 use crate::supervisor::orphan;
 use crate::supervisor::signals::Signals;
 use crate::supervisor::terminal::end_as_interrupted;
@@ -285,16 +286,17 @@ async fn hold<'a>(
         signal_command_only: run.hold.signal_command_only,
         keeps_terminal: is_scheduled,
     };
-    let mut running = Running::start(plan, deadline(&guard)).await?;
+    let mut latest = deadline(&guard);
+    let mut running = Running::start(plan, latest).await?;
     log::step(&"the command has started");
     let interval =
         divide(run.hold.ttl, UPDATES_PER_TTL).clamp(UPDATE_INTERVAL.0, UPDATE_INTERVAL.1);
     let mut wait = None;
     let mut is_cut_off = false;
     let outcome = loop {
+        latest = settled_deadline(&guard, latest).await;
         // Do not send the deadline of a lost lock. It has already passed, so the command would get
         // SIGKILL without a SIGTERM first.
-        let latest = deadline(&guard);
         if guard.check().is_ok() {
             running.set_deadline(latest).await?;
         }
@@ -307,7 +309,7 @@ async fn hold<'a>(
                 is_cut_off = must_end && wait.is_some();
                 break Outcome::Exited(status);
             }
-            let remaining = guard.remaining();
+            let remaining = time_until(latest);
             // The exit may be a reaction to the enforcer's SIGTERM.
             if wait.is_none() && remaining <= grace {
                 break Outcome::Lost(loss_reason(run, &guard, &start));
@@ -329,7 +331,7 @@ async fn hold<'a>(
         let interval = wait
             .as_ref()
             .map_or(interval, |wait| wait.interval(interval));
-        let left = guard.remaining().saturating_sub(grace);
+        let left = time_until(latest).saturating_sub(grace);
         if left.is_zero() {
             break Outcome::Lost(loss_reason(run, &guard, &start));
         }
@@ -519,14 +521,6 @@ fn loss_reason(run: &Run, guard: &Held, start: &Moment) -> String {
         Err(error) => error.to_string(),
         Ok(()) => "it could not be renewed in time".into(),
     }
-}
-
-/// The guard's deadline on the enforcer's clock. That clock is read first, so that the result is
-/// never too late.
-fn deadline(guard: &Held) -> u64 {
-    let now = enforcer::now();
-    let remaining = u64::try_from(guard.remaining().as_nanos()).unwrap_or(u64::MAX);
-    now.saturating_add(remaining)
 }
 
 /// Why a command has not succeeded. After SIGTERM, the exit code 0 proves nothing.
