@@ -3,10 +3,11 @@
 use std::io::{self, Write as _};
 
 use fencelock::backend::kit::Quoted;
-use fencelock::{BackendErrorKind, Holder, LockKey};
-use serde_json::json;
+use fencelock::{BackendErrorKind, Holder, LockError, LockKey};
+use serde_json::{Value, json};
 
 use crate::commands::job::Job;
+use crate::commands::pause::{Pause, free, with_pause};
 use crate::commands::report::{Report, as_json};
 use crate::commands::table;
 use crate::failure::Failure;
@@ -14,7 +15,7 @@ use crate::log::print_error;
 use crate::options::args::{Candidates, List, Status};
 use crate::options::store_args::StoreArgs;
 use crate::store::local;
-use crate::store::{Connecting, Store, connect_to_one, open};
+use crate::store::{Connecting, Store, expect_one, only_member, open};
 
 /// How many locks `list` prints at most.
 pub(super) const MAX_LISTED: usize = 10_000;
@@ -27,14 +28,44 @@ pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
     let lock = &status.lock;
     let store = Store::connect(&lock.store).await?;
     local::name_directory(&lock.store)?;
-    let lock = store.locks.lock(&lock.key);
-    let holder = lock.status().await?;
+    let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
+    let state = LockState::read(&store, &key).await?;
     print_line(&if status.json {
-        as_json(lock.key(), holder.as_ref()).to_string()
+        state.json(&key).to_string()
     } else {
-        describe(holder.as_ref())
+        state.line()
     })?;
-    Ok(holder.map_or(0, |_| status.busy_code))
+    Ok(state.holder.map_or(0, |_| status.busy_code))
+}
+
+/// What `status` and `watch` print.
+pub(super) struct LockState {
+    pub(super) holder: Option<Holder>,
+    /// It is read only for a lock without a holder.
+    pub(super) pause: Option<Pause>,
+}
+
+impl LockState {
+    pub(super) async fn read(store: &Store, key: &LockKey) -> Result<Self, LockError> {
+        let holder = store.locks.lock(key.name()).status().await?;
+        let pause = match holder {
+            Some(_) => None,
+            None => Pause::read(&store.servers, key.prefix(), Some(key.name())).await,
+        };
+        Ok(Self { holder, pause })
+    }
+
+    /// Scripts may rely on the first word: `free` or `held`.
+    pub(super) fn line(&self) -> String {
+        match &self.holder {
+            Some(holder) => describe(Some(holder)),
+            None => free(self.pause),
+        }
+    }
+
+    pub(super) fn json(&self, key: &LockKey) -> Value {
+        with_pause(as_json(key, self.holder.as_ref()), self.pause)
+    }
 }
 
 /// Prints all holders and waiters of the lock.
@@ -44,13 +75,16 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     let store = open(args, Connecting::ReadOnly).await?;
     local::name_directory(args)?;
     let report = Report::read(&store, key.clone()).await;
-    let report = report.map_err(|error| match error.kind() {
+    let mut report = report.map_err(|error| match error.kind() {
         // A conflict error only describes the stored value, so add the context.
         BackendErrorKind::Conflict => Failure::usage(format!(
             "the key {key} holds {error}, which is not a lock: check --key and --prefix"
         )),
         _ => error.into(),
     })?;
+    if !report.is_held() {
+        report.pause = Pause::read(&store, key.prefix(), Some(key.name())).await;
+    }
     let locks = store.locks().with_prefix(&args.prefix);
     let job = Job::read(&locks.lock(&status.lock.key)).await;
     print_lines(&if status.json {
@@ -103,13 +137,24 @@ pub(crate) async fn candidates(args: &Candidates) -> Result<u8, Failure> {
 
 /// Prints the locks that are held, one on each line.
 pub(crate) async fn list(list: &List) -> Result<u8, Failure> {
+    if !list.table {
+        expect_one(&list.store)?;
+    }
+    let store = open(&list.store, Connecting::ReadOnly).await?;
+    local::name_directory(&list.store)?;
+    let prefix = &list.store.prefix;
     let (text, count) = if list.table {
-        list_as_table(list).await?
+        list_as_table(&store, prefix).await?
     } else {
-        list_as_lines(list).await?
+        list_as_lines(&store, list).await?
     };
     if !print_lines(&text)? {
         return Ok(0);
+    }
+    if let Some(pause) = Pause::read(&store, prefix, None).await {
+        print_error(&format_args!(
+            "the store may have lost locks whose holders are still running: {pause}"
+        ));
     }
     if list.store.prefix.is_empty() && is_redis(&list.store) {
         print_error(
@@ -133,9 +178,8 @@ fn is_redis(store: &StoreArgs) -> bool {
 }
 
 /// Returns the output and the number of locks found.
-async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
-    let store = connect_to_one(&list.store).await?;
-    local::name_directory(&list.store)?;
+async fn list_as_lines(store: &fencelock::Store, list: &List) -> Result<(String, usize), Failure> {
+    let store = only_member(store)?;
     let prefix = &list.store.prefix;
     let locks = store.list(prefix, MAX_LISTED.saturating_add(1)).await?;
     let lines = locks.iter().take(MAX_LISTED).map(|(key, holder)| {
@@ -149,13 +193,11 @@ async fn list_as_lines(list: &List) -> Result<(String, usize), Failure> {
 }
 
 /// Returns the output and the number of locks found.
-async fn list_as_table(list: &List) -> Result<(String, usize), Failure> {
-    let store = open(&list.store, Connecting::ReadOnly).await?;
-    local::name_directory(&list.store)?;
-    let mut keys = table::keys(&store, &list.store.prefix, MAX_LISTED.saturating_add(1)).await?;
+async fn list_as_table(store: &fencelock::Store, prefix: &str) -> Result<(String, usize), Failure> {
+    let mut keys = table::keys(store, prefix, MAX_LISTED.saturating_add(1)).await?;
     let count = keys.len();
     keys.truncate(MAX_LISTED);
-    Ok((table::table(&store, &keys).await?, count))
+    Ok((table::table(store, &keys).await?, count))
 }
 
 /// The state of a lock in one line. Scripts may rely on its first word: `free` or `held`.

@@ -7,6 +7,7 @@ pub(crate) mod inspect;
 mod job;
 pub(crate) mod jobs;
 pub(crate) mod manual;
+mod pause;
 pub(crate) mod release;
 mod report;
 #[cfg(unix)]

@@ -7,6 +7,7 @@ use fencelock::backend::{HolderDetails, LockDetails, UNLIMITED, WaiterDetails};
 use fencelock::{BackendError, FencingToken, Holder, LockKey, Store};
 use serde_json::{Value, json};
 
+use crate::commands::pause::{Pause, free, with_pause};
 use crate::duration::for_people;
 
 /// The year 10000, which RFC 3339 cannot express.
@@ -18,6 +19,8 @@ pub(crate) struct Report {
     /// The oldest holder comes first.
     pub(crate) details: LockDetails,
     pub(crate) has_tokens: bool,
+    /// The recovery pause, if the caller has read it.
+    pub(crate) pause: Option<Pause>,
     /// This machine's time since 1970. The store reports only durations.
     now: Duration,
 }
@@ -33,6 +36,7 @@ impl Report {
             key,
             details,
             has_tokens: store.backend().capabilities().fencing,
+            pause: None,
             now: UNIX_EPOCH.elapsed().unwrap_or_default(),
         })
     }
@@ -55,7 +59,7 @@ impl Report {
             ..
         } = &self.details;
         let mut lines = vec![match total(holders.len(), *more_holders) {
-            0 => "free".to_owned(),
+            0 => free(self.pause),
             1 => "held by 1 holder".to_owned(),
             count => format!("held by {count} holders"),
         }];
@@ -143,7 +147,7 @@ impl Report {
             ];
             fields.extend(added.map(|(name, value)| (name.to_owned(), value)));
         }
-        json
+        with_pause(json, self.pause)
     }
 
     fn since(&self, one: &HolderDetails) -> Option<String> {
@@ -215,7 +219,7 @@ fn total(listed: usize, more: u32) -> usize {
     listed.saturating_add(usize::try_from(more).unwrap_or(usize::MAX))
 }
 
-fn milliseconds(time: Option<Duration>) -> Option<u64> {
+pub(super) fn milliseconds(time: Option<Duration>) -> Option<u64> {
     u64::try_from(time?.as_millis()).ok()
 }
 
@@ -250,6 +254,7 @@ mod tests {
             key: LockKey::new("k").unwrap(),
             details: LockDetails::new(holders, Some(waiters.into())),
             has_tokens: true,
+            pause: None,
             now: seconds(3600),
         };
         report.details.more_holders = 2;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use fencelock::{FencingToken, Holder, LockBackend as _, LockKey, Moment, Wakeup};
+use fencelock::{FencingToken, LockBackend as _, LockKey, Moment, Wakeup};
 use serde_json::json;
 use tokio::time::{sleep, timeout};
 
-use crate::commands::inspect::{describe, print_line};
-use crate::commands::report::as_json;
+use crate::commands::inspect::{LockState, print_line};
 use crate::failure::Failure;
 use crate::options::args::Watch;
 use crate::store::Store;
@@ -20,6 +19,8 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 #[derive(PartialEq, Eq)]
 enum State {
     Free,
+    /// The lock has no entry, during a recovery pause.
+    Paused,
     Held {
         /// `None` if the lock has several holders, because each renewal can change which of them
         /// the store reports.
@@ -30,13 +31,26 @@ enum State {
     Unknown(String),
 }
 
+impl State {
+    fn of(lock: &LockState) -> Self {
+        match &lock.holder {
+            Some(holder) => Self::Held {
+                label: holder.label.clone().filter(|_| holder.others == 0),
+                token: holder.fencing,
+                others: holder.others,
+            },
+            None if lock.pause.is_some() => Self::Paused,
+            None => Self::Free,
+        }
+    }
+}
+
 /// Prints the state of the lock now and when it changes, with the seconds since the start. Returns
 /// only on an error.
 pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
     let lock = &watch.lock;
     let store = Store::connect(&lock.store).await?;
     let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
-    let watched = store.locks.lock(&lock.key);
     let (start, mut last, mut wakeup) = (Moment::now(), None, None);
     let mut pause = LONGEST_PAUSE;
     loop {
@@ -45,16 +59,8 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
         {
             wakeup = wakeups.subscribe(&key, None).await.ok();
         }
-        let (state, text, mut json) = match watched.status().await {
-            Ok(holder) => {
-                let (text, json) = (describe(holder.as_ref()), as_json(&key, holder.as_ref()));
-                let held = |holder: Holder| State::Held {
-                    label: holder.label.filter(|_| holder.others == 0),
-                    token: holder.fencing,
-                    others: holder.others,
-                };
-                (holder.map_or(State::Free, held), text, json)
-            }
+        let (state, text, mut json) = match LockState::read(&store, &key).await {
+            Ok(lock) => (State::of(&lock), lock.line(), lock.json(&key)),
             Err(error) => {
                 let error = error.to_string();
                 let json = json!({ "key": key.as_str(), "error": error });

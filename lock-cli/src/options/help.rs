@@ -140,6 +140,9 @@ How it works:
   times per ttl, or three times on an object store. When the command and its background processes
   have ended, fencelock releases the lock, and exits with the command's exit code.
 
+  A remote step, as with `ssh` or `docker exec`, goes on after a loss. So run fencelock where the
+  work runs.
+
 Background processes:
   After the exit code 0, fencelock holds the lock until processes such as `>(gzip)` or `export &`
   have ended, and only then records a success. If that takes longer than --grace, it says which
@@ -190,9 +193,8 @@ Waiting for the lock:
 
   Commands get the lock in FIFO order. So a command with --shared also waits behind an earlier
   command that needs the lock exclusively. There is no FIFO order on a quorum, on MongoDB, on
-  Kubernetes, on an object store, on Redis without the permissions for the queue, on PostgreSQL
-  before its table is migrated, and right after an outage.
-  In these cases, the first command that finds the lock free gets it.
+  Kubernetes, on an object store, on Redis without the permissions for the queue, and right after an
+  outage. In these cases, the first command that finds the lock free gets it.
 
   A nested fencelock makes only one attempt for a lock that the outer one holds, because waiting
   could deadlock. It needs FENCELOCK_TOKENS to detect that, and sudo removes this variable.
@@ -335,7 +337,9 @@ JSON fields:
   fencing_token  the holder's fencing token, or an upper bound of it
   others         the number of other holders, omitted if there are none. With several holders, the
                  fields above describe the one whose entry expires last
-  blocker        on PostgreSQL, the transaction that blocks the lock, if there is one";
+  blocker        on PostgreSQL, the transaction that blocks the lock, if there is one
+  pause_ms       for a lock that is not held, the rest of the store's recovery pause, if there is
+                 one. A holder whose entry the store has lost may still be running";
 
 /// Only the manual page of `status` has this text, to keep `status --help` short.
 pub(crate) const STATUS_ALL_JSON: &str = "\
@@ -397,7 +401,7 @@ JSON fields of a job:
 
 The fields latest, running, last_success, last_failure and last_start are null or an event:
   state          running, done, failed or skipped. It is started if a job with --any-result has
-                 recorded nothing else: it crashed early, or an older version ran it
+                 recorded nothing else: it crashed early, or its version keeps no history
   cause          exit_code, signal, error, panic, lost, held_too_long, cancelled, no_result or busy
   exit_code      the exit code, if that is the cause
   signal         the number of the signal, if that is the cause
@@ -437,8 +441,8 @@ The checks, the stores that have them, and what they find:
   rights      All stores with a server: a permission is missing for locks, or for a feature such as
               wake-ups or `fencelock list`
   eviction    Redis: the maxmemory-policy can evict locks
-  recovery    Redis, PostgreSQL: new locks wait after a restart or a failover, or the recovery pause
-              does not cover this server
+  recovery    Redis, PostgreSQL, MySQL: new locks wait after a restart or a failover, or the
+              recovery pause does not cover this server. On Redis, each prefix has its own pause
   durability  Redis, PostgreSQL, MySQL: a setting allows a crash to lose grants
   backups     MySQL: the database has other tables, so a dump of it can block renewals
   standby     PostgreSQL: a synchronous standby is not connected

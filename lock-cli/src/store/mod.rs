@@ -22,12 +22,14 @@ const MAX_ATTEMPTS: usize = 3;
 const HEDGE_AFTER: Duration = Duration::from_secs(3);
 
 /// How long [`Connecting::NowOrLater`] tries to connect before it falls back to connecting lazily.
-const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
+pub(crate) const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// A store, and the locks in it.
 pub(crate) struct Store {
     pub(crate) backend: Recorder,
     pub(crate) locks: Locks,
+    /// The same store, for the calls of an operator.
+    pub(crate) servers: fencelock::Store,
 }
 
 /// When to connect.
@@ -51,9 +53,14 @@ impl Store {
     }
 
     pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<Self, Failure> {
-        let backend = Recorder::of(open(args, when).await?.backend());
+        let servers = open(args, when).await?;
+        let backend = Recorder::of(servers.backend());
         let locks = Locks::new(backend.clone()).with_prefix(&args.prefix);
-        Ok(Self { backend, locks })
+        Ok(Self {
+            backend,
+            locks,
+            servers,
+        })
     }
 }
 
@@ -62,15 +69,22 @@ pub(crate) async fn members(args: &StoreArgs) -> Result<Vec<Arc<dyn ForceRelease
     Ok(open(args, Connecting::ReadOnly).await?.members())
 }
 
-/// Connects to a single store. Fails if the arguments name a quorum.
-pub(crate) async fn connect_to_one(args: &StoreArgs) -> Result<Arc<dyn ForceRelease>, Failure> {
-    let several =
-        || Failure::usage("this command queries only one server: run it once for each --url");
+/// Fails if the arguments name a quorum.
+pub(crate) fn expect_one(args: &StoreArgs) -> Result<(), Failure> {
     if !args.local && Connector::from_urls(&args.url).url_count() > 1 {
-        return Err(several());
+        return Err(several_servers());
     }
-    let [member] = members(args).await?.try_into().map_err(|_| several())?;
+    Ok(())
+}
+
+/// The client of a store that is no quorum.
+pub(crate) fn only_member(store: &fencelock::Store) -> Result<Arc<dyn ForceRelease>, Failure> {
+    let [member] = store.members().try_into().map_err(|_| several_servers())?;
     Ok(member)
+}
+
+fn several_servers() -> Failure {
+    Failure::usage("this command queries only one server: run it once for each --url")
 }
 
 pub(crate) async fn open(args: &StoreArgs, when: Connecting) -> Result<fencelock::Store, Failure> {

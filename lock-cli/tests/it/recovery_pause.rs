@@ -3,7 +3,9 @@
 use std::process::Command;
 
 use fencelock::Moment;
+use lock_testkit::tcp_proxy::TcpProxy;
 use rustix::process::Signal;
+use serde_json::Value;
 
 use crate::common::{SECOND, Stage, Tool, eventually};
 
@@ -68,6 +70,49 @@ fn a_long_pause_is_explained_once_and_a_limit_a_holder_or_a_signal_ends_the_wait
 }
 
 #[test]
+fn status_list_and_watch_show_the_pause_and_write_nothing() {
+    let (stage, _) = restarted("1h");
+    let marker = || stage.server.cli(&["GET", "{0}:fencelock:tag:recovery"]);
+    let before = marker();
+    let tool = |arguments: &str, length: &str| {
+        let mut command = stage.tool(arguments.split(' '));
+        let url = format!("{}?recovery_pause={length}", stage.server.url());
+        command.env("LOCK_URL", url);
+        command
+    };
+    let printed = |arguments, length| {
+        let output = Tool::start(tool(arguments, length)).output();
+        assert_eq!(output.status.code(), Some(0), "{output:?}");
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+    for arguments in ["status --key k", "status --key k --all"] {
+        let text = printed(arguments, "1h");
+        assert!(text.starts_with("free "), "{text}");
+        assert!(text.contains("recovery pause until 2"), "{text}");
+        assert!(printed(arguments, "0").starts_with("free\n"));
+    }
+    for arguments in ["status --key k --json", "status --key k --all --json"] {
+        let json: Value = serde_json::from_str(&printed(arguments, "1h")).unwrap();
+        assert!(json["pause_ms"].as_u64() > Some(3_000_000), "{json}");
+    }
+    for arguments in ["list", "list --table"] {
+        assert!(printed(arguments, "1h").contains("recovery pause until"));
+        assert!(!printed(arguments, "0").contains("pause"));
+    }
+    assert_eq!(printed("status --key k --prefix unused:", "1h"), "free\n");
+    let check = printed("check --prefix unused:", "1h");
+    assert!(check.contains(r#"with the prefix "unused:""#), "{check}");
+
+    let mut watch = tool("watch --key k", "1h");
+    watch.stdout(std::fs::File::create(stage.path("log")).unwrap());
+    let _watch = Tool::start(watch);
+    eventually("the pause", || stage.read("log").contains("recovery pause"));
+    assert_eq!(marker(), before);
+    stage.server.cli(&["FLUSHALL"]);
+    eventually("its end", || stage.read("log").ends_with("  free"));
+}
+
+#[test]
 fn an_ambiguous_length_is_rejected() {
     let stage = Stage::new();
     for length in ["2M", "1%2030m", "30"] {
@@ -95,4 +140,26 @@ fn a_command_and_a_leader_survive_an_empty_restart() {
         assert_eq!(tool.code(), 0, "{subcommand}");
         assert_eq!(stage.read("starts").lines().count(), 1);
     }
+}
+
+/// The reclaim lowers the deadline to less than the grace, for longer than the command's interval
+/// between two looks at it.
+#[test]
+fn a_command_with_a_long_grace_survives_a_slow_reclaim() {
+    let mut stage = Stage::new();
+    let proxy = TcpProxy::start(stage.server.port());
+    let script = "echo >started; until [ -e end ]; do sleep 0.05; done";
+    let mut command = stage.run("--ttl 10h --grace 1h", script);
+    let url = format!("redis://{}?recovery_pause=5m", proxy.address());
+    command.env("LOCK_URL", url);
+    let tool = Tool::start(command);
+    stage.read("started");
+    proxy.set_delay(SECOND / 4);
+    stage.server.restart_empty();
+    eventually("the lock is reclaimed and renewed", || {
+        stage.server.cli(&["PTTL", "k"]).integer() > 3_600_000
+    });
+    std::fs::write(stage.path("end"), "").unwrap();
+    let output = tool.output();
+    assert_eq!(output.status.code(), Some(0), "{output:?}");
 }
