@@ -17,6 +17,7 @@
 //! | a late copy of each kind of request, also after an idle time | no lock has two holders | `late_copies.rs` |
 //! | slow phases, in which an operation takes up to 4 s | no lock is lost | `slow_phases.rs` |
 //! | capacity phases, in which the store serves one write at a time | none of many locks is lost | `capacity_phases.rs` |
+//! | restart phases, with long ttls and blocked runtimes | no lock has two holders, and no hold that overlapped succeeds | `restart_phases.rs` |
 //! | the end | no lock stays busy | `last_locks.rs` |
 //!
 //! Of a store, the nemesis knows only its capabilities and the addresses in its URL (`links.rs`),
@@ -35,6 +36,7 @@ mod options;
 mod outcome;
 mod plan;
 mod progress;
+mod restart_phases;
 mod run;
 mod servers;
 mod slow_phases;

@@ -67,8 +67,10 @@ Usage: nemesis [--url URL..] [--seconds N] [--processes N] [--seed N]
 Without --url:
   --client NAME  redis, fred or both. Default: redis
   --restarts     also kills the server, and restarts it empty or from a
-                 snapshot. The clients have a recovery pause of 4 s, their
-                 longest ttl, so no lock may have too many holders
+                 snapshot. The clients have a recovery pause of 4 s, so no lock
+                 may have too many holders. Further restarts hit holders with
+                 a ttl of 10 minutes or a blocked runtime, and the run reports
+                 how many of them keep their locks
   --lose-data    also flushes the server, and restarts it empty, without a
                  recovery pause. Then two processes can hold a lock until the
                  first one's deadline, but the register still accepts no stale

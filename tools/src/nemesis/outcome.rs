@@ -9,6 +9,7 @@ use lock_testkit::nemesis::{Audit, Write};
 use lock_testkit::{End, History};
 
 use super::progress::Progress;
+use super::restart_phases::Survival;
 
 /// A run of this many seconds has paused processes for longer than their locks last, and they have
 /// tried to write afterwards.
@@ -65,6 +66,8 @@ pub(super) struct Outcome {
     pub(super) writes: Vec<Write>,
     pub(super) audit: Audit,
     pub(super) progress: Progress,
+    /// The result of the restart phases, if the run has any.
+    pub(super) survival: Option<Survival>,
     /// Other failures: processes that ended or were not served, entries that were left behind.
     pub(super) flaws: Vec<String>,
     /// The counts of the processes that were not killed.
@@ -119,6 +122,9 @@ impl fmt::Display for Outcome {
         writeln!(f, "quiet periods: {}, at most {longest:.1?}", quiet.len())?;
         let counts = list(&self.counts);
         writeln!(f, "in processes that were not killed: {counts}")?;
+        if let Some(survival) = self.survival {
+            writeln!(f, "{survival}")?;
+        }
         let refused = count_refused(&self.writes);
         let admitted = self.writes.len().saturating_sub(refused);
         writeln!(

@@ -21,6 +21,7 @@ use super::options::Options;
 use super::outcome::{Events, Outcome, count_refused};
 use super::plan::Repertoire;
 use super::progress::Progress;
+use super::restart_phases::{self, RESTART_PHASE};
 use super::servers::Servers;
 use super::slow_phases::{self, SLOW_PHASE};
 use super::storm::{Injected, Storm};
@@ -119,6 +120,18 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         Err(error) => flaws.push(format!("before a late copy: {error}")),
     }
     locks.shutdown().await;
+    let mut survival = None;
+    if options.restarts {
+        match Box::pin(restart_phases::run(&servers, &prefix, options, &history)).await {
+            Ok(result) => survival = Some(result),
+            Err(error) => flaws.push(format!("in a {RESTART_PHASE}: {error}")),
+        }
+    }
+    let phases = survival.map_or(0, |survival| survival.phases);
+    injected.kinds.extend(repeat_n(RESTART_PHASE, phases));
+    if survival.is_some_and(|survival| survival.false_successes > 0) {
+        flaws.push("a hold has ended in success, although a rival has had its lock".to_owned());
+    }
     if let Err(error) = servers.fail_over(&prefix, &history).await {
         flaws.push(format!("in the failover: {error}"));
     }
@@ -142,6 +155,7 @@ pub(super) async fn run(options: &Options) -> Result<Outcome> {
         history,
         writes,
         progress,
+        survival,
         flaws,
         counts,
         folder: None,

@@ -16,24 +16,25 @@ fn redis_keeps_its_promises_with_restarts_and_lingering_locks() {
     let output = run_soundly(arguments, &[], &ALL_KINDS);
     output.assert(0, " --linger");
     output.assert(0, "server restarted");
+    assert!(
+        output.number("\nholds that survived a restart: ") > 0,
+        "{output}"
+    );
+    assert!(
+        output.number("without the pause overlapped: ") > 0,
+        "{output}"
+    );
 }
 
-/// Only some restarts cause an overlap, so the gate has no time for this control.
+/// The gate has no time for this control.
 #[test]
 fn redis_has_overlaps_after_restarts_without_the_recovery_pause() {
     if std::env::var_os("FENCELOCK_NEMESIS_SECONDS").is_none() {
         return;
     }
-    let has_overlaps = |number| {
-        let seed = lock_testkit::seed().wrapping_add(number);
-        let arguments = format!("--restarts --broken pause --seconds 30 --seed {seed}");
-        let output = run_in_turn(command(&arguments, &[]));
-        if output.text.contains("\nhistories: ") {
-            std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
-        }
-        output.number("\noverlaps: ") > 0
-    };
-    assert!((0..8).any(has_overlaps));
+    let output = run_in_turn(command("--restarts --broken pause --seconds 10", &[]));
+    assert!(output.number("\noverlaps: ") > 0, "{output}");
+    std::fs::remove_dir_all(output.after("\nhistories: ")).unwrap();
 }
 
 #[test]

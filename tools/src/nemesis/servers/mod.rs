@@ -90,6 +90,16 @@ impl Servers {
         }
     }
 
+    /// Runs a blocking action on the single Redis that the nemesis has started, if there is one.
+    pub(super) async fn with_redis(&self, act: fn(&mut RedisServer)) -> Result<()> {
+        let Self::Redis { server, .. } = self else {
+            return Ok(());
+        };
+        let server = Arc::clone(server);
+        let act = move || act(&mut server.lock().unwrap_or_else(PoisonError::into_inner));
+        Ok(tokio::task::spawn_blocking(act).await?)
+    }
+
     /// Disturbs the members of etcd for `time`. Returns the kinds of the faults, and the flaws.
     pub(super) async fn disturb_members(
         &self,
