@@ -12,8 +12,6 @@ pub async fn import(locks: &Locks) -> Result<(), LockError> {
 
 #[cfg(test)]
 mod tests {
-    use std::assert_matches;
-
     use super::*;
     use fencelock::{MemoryBackend, backend::BackendError};
 
@@ -33,7 +31,7 @@ mod tests {
             store.evict("import"); // The import notices it at its next renewal, within 10 s.
         };
         let (result, ()) = tokio::join!(import(&locks), lose);
-        assert_matches!(result, Err(LockError::Lost { .. }));
+        std::assert_matches!(result, Err(LockError::Lost { .. }));
     }
 
     #[tokio::test(start_paused = true)]
@@ -41,6 +39,6 @@ mod tests {
         let store = MemoryBackend::new();
         store.fail_until_healed(BackendError::transient("connection refused"));
         let result = import(&Locks::new(store)).await;
-        assert_matches!(result, Err(LockError::Backend { .. }));
+        std::assert_matches!(result, Err(LockError::Backend { .. }));
     }
 }

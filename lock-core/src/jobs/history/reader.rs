@@ -101,8 +101,8 @@ impl JobHistory {
     /// 1. A result comes from its record, unless a note belongs to a later period.
     /// 2. The last start shows its result if that is recorded. Without the record of a start, the
     ///    newest result stands for it.
-    /// 3. A start without a result is running if its period has the `running` marker, or if the lock
-    ///    has its label. Otherwise it is done if its period has a success, and has died if not.
+    /// 3. A start without a result is running if its period has the `running` marker, or if the
+    ///    lock has its label. Otherwise it is done if its period has a success, or else has died.
     fn new(records: &Records, runs: &[JobRun], holder: Option<&Holder>) -> Self {
         let event = |record: &Record| record.event.clone();
         let note = |state| {
