@@ -35,7 +35,11 @@ impl Server {
             Self::Postgres(server) => server.url(),
         };
         let url = url.replace(&format!(":{}", self.port()), &format!(":{port}"));
-        let locks = Connector::new(url).connect_lazy().unwrap().locks();
+        // With a recovery pause, the marker and the leader's checks would count as writes.
+        let locks = Connector::new(url + "?recovery_pause=0")
+            .connect_lazy()
+            .unwrap()
+            .locks();
         locks.with_ttl(HOUR)
     }
 

@@ -89,7 +89,8 @@ fn a_loss_after_the_exit_of_the_command_neither_restarts_it_nor_hides_its_failur
              exec sleep 1000) & exit {exit_code}"
         );
         let command = stage.tool(words.split(' ').chain([&*script]));
-        assert_eq!(code(command), expected, "{task}");
+        let output = Tool::start(command).output();
+        assert_eq!(output.status.code(), Some(expected), "{task}: {output:?}");
     }
 }
 

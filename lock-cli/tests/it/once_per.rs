@@ -159,7 +159,10 @@ fn the_rights_of_released_users_are_enough() {
             tool.env("LOCK_URL", stage.server.url_for(user, "word"));
             told(tool)
         };
-        assert_eq!(job(), (0, String::new()));
+        let (code, said) = job();
+        assert_eq!(code, 0, "{said}");
+        // Exact keys do not include the marker of the recovery pause.
+        assert_eq!(said.lines().count(), usize::from(user == "exact"), "{said}");
         assert_eq!(job().0, 75);
     }
 }

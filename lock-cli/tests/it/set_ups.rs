@@ -42,7 +42,7 @@ fn on_redis() {
         ),
         (
             "CONFIG SET maxmemory 1",
-            "rights:unknown limits:warning lock:failed",
+            "rights:unknown recovery:unknown limits:warning lock:failed",
         ),
     ] {
         stage.server.cli(&change.split(' ').collect::<Vec<_>>());

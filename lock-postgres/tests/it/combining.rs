@@ -72,5 +72,5 @@ async fn a_woken_waiter_passes_no_holder_no_earlier_waiter_and_no_checked_transa
     );
     backend.release(&key, &first).await.unwrap();
     assert!(woken("2", &second).await > token);
-    assert_eq!(server.sql("SELECT waiters IS NULL FROM fencelock"), "t");
+    assert_eq!(server.sql("SELECT count(waiters) FROM fencelock"), "0");
 }

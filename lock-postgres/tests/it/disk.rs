@@ -109,6 +109,7 @@ async fn a_crash_keeps_a_grant_although_synchronous_commit_is_off() {
 pub(crate) const RECORD_COMMITS: &str = "
     CREATE TABLE commits (setting text, statement text);
     CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      IF NEW.key LIKE '%:fencelock:recovery' THEN RETURN NULL; END IF;
       IF NEW.token > coalesce(OLD.token, 0) OR NEW.owner IS NOT NULL AND NEW.ends <> OLD.ends THEN
         INSERT INTO commits SELECT current_setting('synchronous_commit'), query
         FROM pg_stat_activity WHERE pid = pg_backend_pid();

@@ -16,7 +16,8 @@ async fn renews_all_in_one_commit(server: &PostgresServer, backend: &PostgresBac
     server.sql(&format!(
         "INSERT INTO fencelock (key, owner, ends, token) \
          SELECT convert_to('k' || i, 'UTF8'), owner, ends, token \
-         FROM fencelock, generate_series(0, {ENTRIES} - 1) AS i WHERE i % 3 > 0"
+         FROM fencelock, generate_series(0, {ENTRIES} - 1) AS i \
+         WHERE key = 'model' AND i % 3 > 0"
     ));
     let keys = Vec::from_iter((0..ENTRIES).map(|index| key(&format!("k{index}"))));
     let answers = renew(backend, &Vec::from_iter(&keys), &me).await;
@@ -26,7 +27,8 @@ async fn renews_all_in_one_commit(server: &PostgresServer, backend: &PostgresBac
         assert_eq!(answer.unwrap(), expected);
     }
     let renewed = "SELECT count(*) || ' in ' || count(DISTINCT xmin::text) FROM fencelock \
-                   WHERE ends > (SELECT ends FROM fencelock WHERE key = 'model')";
+                   WHERE owner IS NOT NULL \
+                   AND ends > (SELECT ends FROM fencelock WHERE key = 'model')";
     assert_eq!(server.sql(renewed), format!("{} in 1", ENTRIES / 3 * 2));
 }
 

@@ -53,7 +53,7 @@ pub async fn calls_on_a_lock_report_a_conflict_at_once<F: Fixture>(fixture: F) {
     ];
     let took = asked.elapsed();
     for error in errors {
-        assert_matches!(error, LockError::Conflict { .. });
+        assert_matches!(error, LockError::Conflict { .. }, "{error}");
         assert!(!error.is_retryable() && !error.is_busy());
         assert!(error.to_string().contains(key.as_str()), "{error}");
     }

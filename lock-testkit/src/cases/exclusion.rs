@@ -151,7 +151,7 @@ pub async fn a_lock_is_not_reentrant<F: Fixture>(fixture: F) {
     let others = [locks.clone(), beside(&fixture, &client)].map(|locks| unrenewed(&locks, &key));
     for again in [&lock, &lock.clone()].into_iter().chain(&others) {
         let error = again.try_acquire().await.expect_err("taken twice");
-        assert_matches!(error, LockError::Busy { .. });
+        assert_matches!(error, LockError::Busy { .. }, "{error}");
     }
     guard.release().await.expect("the release succeeds");
     drop(hold(&lock).await);

@@ -265,7 +265,7 @@ pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture
         let lock = lock.clone().with_ttl(ttl);
         for answer in [lock.try_acquire().await, lock.acquire().await] {
             let error = answer.expect_err("a ttl out of bounds was granted");
-            assert_matches!(error, LockError::Invalid { .. });
+            assert_matches!(error, LockError::Invalid { .. }, "{error}");
             assert!(!error.is_retryable());
         }
     }

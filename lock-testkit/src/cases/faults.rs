@@ -33,7 +33,7 @@ fn refusal() -> BackendError {
 pub async fn a_grant_whose_answer_is_lost_is_released<F: Fixture>(fixture: F) {
     let ((client, locks), oracle) = (watched_locks(&fixture).await, fixture.client().await);
     let is_unknown = |error: LockError| {
-        assert_matches!(error, LockError::Unknown { .. });
+        assert_matches!(error, LockError::Unknown { .. }, "{error}");
         assert!(error.is_retryable() && !error.is_busy(), "{error}");
     };
     for effect in [Effect::LoseReply(cut()), Effect::HangAfter] {
@@ -94,7 +94,7 @@ pub async fn an_attempt_that_arrives_after_its_release_is_released_again<F: Fixt
         .try_acquire()
         .await
         .expect_err("the attempt gets no response");
-    assert_matches!(error, LockError::Unknown { .. });
+    assert_matches!(error, LockError::Unknown { .. }, "{error}");
     let released = async || !client.calls_of(Op::Release).is_empty();
     eventually("the attempt is released", released).await;
     client.next_call().await.apply().await;

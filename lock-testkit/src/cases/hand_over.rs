@@ -96,13 +96,13 @@ pub async fn a_ticket_works_once<F: Fixture>(fixture: F) {
     let guard = b.resume(&ticket).await.expect("the lock is held");
     assert!(guard.fencing_token() > before || before.is_none());
     let error = a.resume(&ticket).await.expect_err("resumed twice");
-    assert_matches!(error, LockError::Lost { .. });
+    assert_matches!(error, LockError::Lost { .. }, "{error}");
     guard.release().await.expect("the release succeeds");
     let error = b
         .resume(&ticket)
         .await
         .expect_err("a free lock was resumed");
-    assert_matches!(error, LockError::Lost { .. });
+    assert_matches!(error, LockError::Lost { .. }, "{error}");
     assert!(is_free(&oracle, &key).await);
 }
 

@@ -280,7 +280,7 @@ pub async fn a_shutdown_releases_held_locks_and_refuses_later_calls<F: Fixture>(
         locks.lock(free.name()).acquire().await,
     ] {
         let error = answer.expect_err("granted after the shutdown");
-        assert_matches!(error, LockError::Closed { .. });
+        assert_matches!(error, LockError::Closed { .. }, "{error}");
         assert!(!error.is_retryable());
     }
     assert!(is_free(&oracle, free).await);

@@ -157,7 +157,7 @@ pub async fn an_empty_or_too_long_name_is_refused_before_it_is_sent<F: Fixture>(
         ];
         for error in errors {
             let error = error.expect("such a name is rejected");
-            assert_matches!(error, LockError::Invalid { .. });
+            assert_matches!(error, LockError::Invalid { .. }, "{error}");
             assert!(!error.is_retryable());
         }
     }

@@ -190,7 +190,11 @@ pub async fn calls_to_a_stalled_store_fail_after_their_timeout<F: Fixture>(fixtu
             .expect_err("the attempt was granted"),
         lock.status().await.expect_err("a status was reported"),
     ] {
-        assert_matches!(error, LockError::Backend { .. } | LockError::Unknown { .. });
+        assert_matches!(
+            error,
+            LockError::Backend { .. } | LockError::Unknown { .. },
+            "{error}"
+        );
     }
     let took = asked.elapsed();
     assert!(took < 6 * SHORT + BOUND, "the calls took {took:?}");

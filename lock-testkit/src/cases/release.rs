@@ -95,7 +95,7 @@ pub async fn a_release_that_is_sent_again_leaves_the_next_holder_alone<F: Fixtur
     let releases = client.on(Op::Release);
     releases.next(Effect::LoseReply(lost)).next(Effect::Ask);
     let error = guard.release().await.expect_err("the outcome is unknown");
-    assert_matches!(error, LockError::Unknown { .. });
+    assert_matches!(error, LockError::Unknown { .. }, "{error}");
     let asked = Moment::now();
     take(&fixture, &oracle, &key, &next, HOLD).await;
     let copy = timeout(BOUND, client.next_call()).await;
@@ -116,7 +116,7 @@ pub async fn a_grant_with_too_little_validity_is_released<F: Fixture>(fixture: F
         .try_acquire()
         .await
         .expect_err("the grant came too late");
-    assert_matches!(error, LockError::Late { .. });
+    assert_matches!(error, LockError::Late { .. }, "{error}");
     assert!(error.is_retryable());
     eventually("the late grant is released", async || {
         is_free(&oracle, &key).await

@@ -246,7 +246,7 @@ pub async fn a_ticket_moves_one_reader<F: Fixture>(fixture: F) {
     let guard = b.resume(&ticket).await.expect("the ticket works");
     assert_eq!(guard.fencing_token(), token, "readers share a token");
     let error = a.resume(&ticket).await.expect_err("resumed twice");
-    assert_matches!(error, LockError::Lost { .. });
+    assert_matches!(error, LockError::Lost { .. }, "{error}");
     assert_eq!(release(&oracle, &key, &before).await, Ownership::Held);
     read(&oracle, &key, &after, HOLD).await;
     guard.release().await.expect("the release succeeds");

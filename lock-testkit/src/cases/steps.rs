@@ -260,10 +260,15 @@ pub(crate) async fn attempt(
 /// Like [`attempt`], with any request.
 pub(crate) async fn answered(backend: &impl LockBackend, request: AcquireRequest<'_>) -> Attempt {
     let start = Moment::now();
+    // A new or restarted store may grant no lock for one recovery pause.
+    let pause = backend.capabilities().recovery_pause.unwrap_or_default();
     loop {
         match backend.try_acquire(request).await {
             Ok(attempt) => return attempt,
-            Err(error) => assert_passes("an attempt", &error, start),
+            Err(error) => match error.pause_left() {
+                Some(left) if start.elapsed() < pause + BOUND => sleep(left).await,
+                _ => assert_passes("an attempt", &error, start),
+            },
         }
         sleep(MILLISECOND).await;
     }

@@ -251,7 +251,7 @@ pub async fn a_wait_of_zero_is_one_attempt<F: Fixture>(fixture: F) {
     let start = Instant::now();
     let error = lock.acquire().await.expect_err("a held lock was granted");
     let took = start.elapsed();
-    assert_matches!(error, LockError::TimedOut { .. });
+    assert_matches!(error, LockError::TimedOut { .. }, "{error}");
     let is_at_once = if is_paused(&fixture) {
         took <= usual
     } else {

@@ -66,6 +66,9 @@ async fn start_waiter(
     events: &Arc<Mutex<Vec<usize>>>,
 ) -> JoinHandle<()> {
     let (client, network) = servers.proxied().await;
+    // A client's first attempt may only inspect the server, which would spoil the count below.
+    let first = hold(&new_lock(&locks(&client))).await;
+    first.release().await.expect("a release gets a response");
     network.each(|proxy| proxy.set_delay(distance));
     let (client, events) = (Faulty::around(client), Arc::clone(events));
     let lock = Locks::new(client.clone()).lock(key.name());

@@ -13,9 +13,13 @@ const TTL: Duration = Duration::from_secs(3);
 /// A time limit that only detects a hang.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// An election with a takeover delay, and a control without one, on a new client.
+/// An election with a takeover delay, and a control without one, on a new client. It has no
+/// recovery pause, which would protect the control too.
 fn elections(url: &str) -> [Election; 2] {
-    let locks = Connector::new(url).connect_lazy().unwrap().locks();
+    let locks = Connector::new(format!("{url}?recovery_pause=0"))
+        .connect_lazy()
+        .unwrap()
+        .locks();
     let delayed = locks.election("delayed").with_ttl(TTL);
     // The long ttl makes the overlap certain, however long the fault takes on this machine.
     let control = locks.election("control").with_ttl(10 * TIMEOUT);

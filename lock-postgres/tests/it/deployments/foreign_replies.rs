@@ -11,6 +11,7 @@ use tokio::io::{AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
 
+use super::unpaused_client_of;
 use super::wire::*;
 use crate::support::*;
 
@@ -167,7 +168,7 @@ impl Scene {
 async fn no_foreign_reply_counts(is_pooler: bool) {
     let (server, direct) = server_and_client().await;
     let replies = Shared::default();
-    let relayed = client_of(&start_relay(server.port(), is_pooler, &replies).await).await;
+    let relayed = unpaused_client_of(&start_relay(server.port(), is_pooler, &replies).await).await;
     let scene = Scene {
         direct,
         relayed,
@@ -216,7 +217,7 @@ async fn no_foreign_reply_counts_behind_a_pooler() {
 async fn a_repeated_reply_is_reported_and_its_connection_is_replaced() {
     let (server, _) = server_and_client().await;
     let replies = Shared::default();
-    let backend = client_of(&start_relay(server.port(), true, &replies).await).await;
+    let backend = unpaused_client_of(&start_relay(server.port(), true, &replies).await).await;
     let k = key("k");
     let me = owner();
     take(&backend, &k, &me).await;

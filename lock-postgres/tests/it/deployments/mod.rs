@@ -30,6 +30,8 @@ mod sqlx_0_9 {
     mod tests;
 }
 
+use std::time::Duration;
+
 use lock_core::{BackendErrorKind, ForceRelease as _, LockBackend as _, LockGuard, Locks};
 use lock_postgres::PostgresBackend;
 use lock_postgres::tokio_postgres::error::SqlState;
@@ -141,4 +143,13 @@ async fn a_transaction_checks_its_lock_through_a_pooler() {
             .await;
         assert_eq!(checked.is_ok(), is_held, "{checked:?}");
     }
+}
+
+/// A client for a test that counts or replaces the requests to its own server. With a recovery
+/// pause, inspections would come between them.
+async fn unpaused_client_of(url: &str) -> PostgresBackend {
+    let builder = PostgresBackend::builder(url).with_recovery_pause(Duration::ZERO);
+    let backend = builder.connect().await.unwrap();
+    backend.create_table().await.unwrap();
+    backend
 }

@@ -15,6 +15,7 @@ use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::time::timeout;
 
 use super::eager_pooler::EagerPooler;
+use super::unpaused_client_of;
 use crate::support::*;
 
 /// Tries a held lock and a free one in turn, for `time`.
@@ -111,7 +112,7 @@ async fn a_request_lasts_until_its_reply_although_its_caller_has_given_up() {
 async fn a_request_lasts_beyond_an_error_and_the_connection_stays() {
     let (server, direct) = server_and_client().await;
     let pooler = EagerPooler::start(&server).await;
-    let backend = client_of(&pooler.url()).await;
+    let backend = unpaused_client_of(&pooler.url()).await;
     let k = key("k");
     let me = owner();
     take(&direct, &k, &me).await;

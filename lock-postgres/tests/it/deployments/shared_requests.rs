@@ -41,7 +41,8 @@ async fn calls_share_a_request_but_no_transaction() {
     let (results, requests) = take_permits(&server).await;
     assert!(results.iter().all(is_granted), "{results:?}");
     assert!(requests <= CALLS / 2, "{requests} requests");
-    let transactions = server.sql("SELECT count(DISTINCT xmin::text) FROM fencelock");
+    let transactions =
+        server.sql("SELECT count(DISTINCT xmin::text) FROM fencelock WHERE owner IS NOT NULL");
     assert_eq!(transactions, CALLS.to_string());
 }
 

@@ -178,7 +178,8 @@ async fn no_plan_scans_the_table_behind_a_pooler() {
         }
         let scans = "SELECT string_agg(DISTINCT name || ' ' || table_scans, ', ') FROM statements";
         assert_eq!(
-            server.sql(scans),
+            // Only a new connection sends this statement.
+            server.sql(scans).replace(", recovery 0", ""),
             "acquire 0, free_batch 0, free_uncontended 0, grant 0",
             "{mode}"
         );

@@ -9,7 +9,7 @@ use crate::support::*;
 
 /// Connecting fails, and a lazy backend gets neither the status nor the lock of `name`.
 async fn assert_is_refused(builder: BackendBuilder, name: &str) -> Backend {
-    let builder = patient(builder);
+    let builder = unpaused(builder);
     let error = builder.clone().connect().await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "volatile-lru");
     let backend = builder.connect_lazy().unwrap();
@@ -27,7 +27,7 @@ async fn an_evicting_primary_behind_sentinel_is_refused() {
     let url = sentinel.sentinels[0].url();
     assert_is_refused(Backend::sentinel([&url], RedisSentinel::NAME), "k").await;
     let allowing = Backend::sentinel([url + "?allow_eviction=true"], RedisSentinel::NAME);
-    round_trip(&patient(allowing).connect().await.unwrap()).await;
+    round_trip(&unpaused(allowing).connect().await.unwrap()).await;
 }
 
 #[tokio::test]
@@ -39,7 +39,7 @@ async fn an_evicting_node_of_a_cluster_is_refused_also_after_a_redirection() {
     let backend = assert_is_refused(Backend::cluster([keeps.url()]), &name).await;
     let allowing = Backend::cluster([keeps.url(), evicts.url() + "?allow_eviction=true"]);
     take(
-        &patient(allowing).connect().await.unwrap(),
+        &unpaused(allowing).connect().await.unwrap(),
         &key(&name),
         &owner(),
     )
@@ -68,7 +68,7 @@ async fn an_evicting_member_of_a_quorum_grants_nothing() {
     let servers = [(); 3].map(|()| RedisServer::start());
     let lock = || {
         let members = servers.each_ref().map(|server| {
-            let backend = patient(Backend::builder(server.url())).connect_lazy();
+            let backend = unpaused(Backend::builder(server.url())).connect_lazy();
             Arc::new(backend.unwrap()) as Arc<dyn LockBackend>
         });
         let locks = Locks::new(Quorum::new(members).unwrap());
@@ -96,7 +96,7 @@ async fn an_evicting_valkey_is_refused_with_scripts_and_with_native_commands() {
     set_eviction(&server, "100mb", "volatile-lru");
     server.add_user("scripts", "pw", LEAST_RIGHTS);
     server.add_user("native", "pw", LEAST_RIGHTS_WITHOUT_SCRIPTS);
-    let native = |url| patient(Backend::builder(url)).with_native_commands();
+    let native = |url| unpaused(Backend::builder(url)).with_native_commands();
     assert_is_refused(Backend::builder(server.url()), "k").await;
     assert_is_refused(native(server.url()), "k").await;
     // These users may not ask.

@@ -36,7 +36,7 @@ mod on_a_cluster {
         }
         let nodes = &shared::<Cluster>().nodes;
         let urls = nodes.iter().map(|node| node.url_for("locks", "pw"));
-        let builder = patient(Backend::cluster(urls)).with_native_commands();
+        let builder = unpaused(Backend::cluster(urls)).with_native_commands();
         let rights = LEAST_RIGHTS_OF_A_CLUSTER_WITHOUT_SCRIPTS;
         exactly_these_rights_are_needed(rights, nodes, builder).await;
     }
@@ -215,7 +215,7 @@ async fn the_documented_rights_are_needed_and_sufficient() {
     let rights = LEAST_RIGHTS_WITHOUT_SCRIPTS;
     let url = server.url_for("locks", "pw");
     for url in [url.clone(), format!("{url}?protocol=resp2")] {
-        let builder = patient(Backend::builder(url)).with_native_commands();
+        let builder = unpaused(Backend::builder(url)).with_native_commands();
         exactly_these_rights_are_needed(rights, std::slice::from_ref(&server), builder).await;
     }
     server.add_user("locks", "pw", &rights.replace(" &lock:*", ""));

@@ -11,7 +11,7 @@ use crate::support::*;
 /// The locks of another process. They have the prefix of the users with few permissions.
 fn locks_over(urls: [String; 3]) -> Locks {
     let members = urls.map(|url| {
-        let backend = patient(Backend::builder(url)).connect_lazy().unwrap();
+        let backend = unpaused(Backend::builder(url)).connect_lazy().unwrap();
         Arc::new(backend) as Arc<dyn LockBackend>
     });
     let locks = Locks::new(Quorum::new(members).unwrap());

@@ -111,7 +111,7 @@ async fn a_grant_is_undone_if_the_answer_to_wait_is_lost() {
 #[tokio::test]
 async fn on_a_cluster_a_grant_waits_for_the_replicas_of_its_master() {
     let cluster = lock_testkit::server::RedisCluster::start_with_replicas();
-    let builder = patient(Backend::cluster(cluster.urls())).with_replicas(1);
+    let builder = unpaused(Backend::cluster(cluster.urls())).with_replicas(1);
     let (backend, mine) = (builder.connect().await.unwrap(), owner());
     for name in ["a", "b", "c", "d", "e", "f"] {
         take(&backend, &key(name), &mine).await;

@@ -234,7 +234,7 @@ async fn grants_that_share_a_wait_send_a_missing_script_once() {
 #[tokio::test]
 async fn on_a_cluster_each_grant_waits_at_the_node_that_has_its_entry() {
     let cluster = RedisCluster::start_with_replicas();
-    let builder = patient(Backend::cluster(cluster.urls())).with_replicas(1);
+    let builder = unpaused(Backend::cluster(cluster.urls())).with_replicas(1);
     let backend = builder.connect().await.unwrap();
     let names: Vec<_> = names_on(&cluster, 0).take(5).collect();
     let elsewhere = names_on(&cluster, 2).next().unwrap();

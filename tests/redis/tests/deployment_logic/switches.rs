@@ -12,7 +12,7 @@ fn name(sentinel: &RedisServer, server: &RedisServer) {
 }
 
 async fn client(sentinels: impl IntoIterator<Item = String>, primary: &str) -> Backend {
-    let connecting = patient(Backend::sentinel(sentinels, primary)).connect();
+    let connecting = unpaused(Backend::sentinel(sentinels, primary)).connect();
     soon("a connection", connecting).await.unwrap()
 }
 
@@ -183,7 +183,7 @@ async fn a_client_stays_with_a_majority_that_slows_down_and_loses_its_connection
 async fn a_majority_that_is_too_far_for_a_short_connect_timeout_is_followed_later() {
     let sentinels = Disagreement::start();
     sentinels.set_round_trip(400 * MS);
-    let builder = patient(sentinels.builder.clone()).with_connect_timeout(SECOND);
+    let builder = unpaused(sentinels.builder.clone()).with_connect_timeout(SECOND);
     wait_until_at(&builder.connect_lazy().unwrap(), &sentinels.new).await;
 }
 

@@ -58,7 +58,7 @@ async fn a_sentinel_is_refused_with_the_url_that_works() {
     let one = &sentinel.sentinels[0];
     let backend = connected(one.url()).await;
     let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
-    let with_database = patient(Backend::builder(format!("{}/1", one.url()))).connect();
+    let with_database = unpaused(Backend::builder(format!("{}/1", one.url()))).connect();
     let refusal = with_database.await.unwrap_err().to_string();
     assert!(refusal.contains("redis-sentinel://"), "{refusal}");
     let (port, name) = (one.port(), RedisSentinel::NAME);

@@ -12,7 +12,7 @@ use crate::support::*;
 
 /// A client of the cluster with these nodes, for a test that is not about connecting.
 async fn cluster_client(nodes: impl IntoIterator<Item = String>) -> Backend {
-    let connecting = patient(Backend::cluster(nodes)).connect();
+    let connecting = unpaused(Backend::cluster(nodes)).connect();
     connecting.await.unwrap()
 }
 
@@ -176,7 +176,7 @@ async fn an_unresponsive_subscription_to_a_node_is_replaced_once() {
 #[tokio::test]
 async fn an_unresponsive_node_delays_no_call_and_no_waiter_at_the_others() {
     let cluster = RedisCluster::start();
-    let builder = patient(Backend::cluster(cluster.urls())).with_response_timeout(LASTING);
+    let builder = unpaused(Backend::cluster(cluster.urls())).with_response_timeout(LASTING);
     let (backend, mine) = (builder.connect().await.unwrap(), owner());
     let [silent, other] = [0, 1].map(|node| names_on(&cluster, node).next().unwrap());
     let beside = |name: &str, n| key(&format!("{{{name}}}:{n}"));
@@ -299,7 +299,7 @@ async fn a_cluster_over_resp2_has_no_wakeups() {
 async fn the_documented_rights_are_needed_and_sufficient_on_a_cluster() {
     let cluster = RedisCluster::start();
     let urls = cluster.nodes.iter().map(|node| node.url_for("locks", "pw"));
-    let (rights, builder) = (LEAST_RIGHTS_OF_A_CLUSTER, patient(Backend::cluster(urls)));
+    let (rights, builder) = (LEAST_RIGHTS_OF_A_CLUSTER, unpaused(Backend::cluster(urls)));
     exactly_these_rights_are_needed(rights, &cluster.nodes, builder).await;
 }
 
@@ -335,7 +335,7 @@ async fn connecting_to_a_single_node_of_a_cluster_is_an_error_with_advice() {
 #[tokio::test]
 async fn wrong_credentials_and_invalid_urls_are_errors_without_secrets() {
     let url = shared::<Cluster>().nodes[0].url_for("unknown", "very-secret");
-    let connecting = patient(Backend::cluster([url])).connect();
+    let connecting = unpaused(Backend::cluster([url])).connect();
     let error = connecting.await.unwrap_err();
     assert_eq!(error.kind(), BackendErrorKind::Permanent, "{error}");
     assert!(!printed(&error).contains("very-secret"), "{error:?}");
@@ -536,7 +536,7 @@ async fn an_unresponsive_master_is_replaced_by_its_successor() {
 #[tokio::test]
 async fn a_late_grant_of_a_former_primary_does_not_count() {
     let cluster = RedisCluster::start_with_replicas();
-    let backend = patient(Backend::cluster(cluster.urls()))
+    let backend = unpaused(Backend::cluster(cluster.urls()))
         .connect()
         .await
         .unwrap();

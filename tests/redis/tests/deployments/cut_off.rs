@@ -33,7 +33,7 @@ async fn a_former_primary_that_still_serves_reads_is_left() {
     let cluster = RedisCluster::with(&options, 3, 1);
     let name = names_on(&cluster, 0).next().unwrap();
     let [primary, replica] = [0, 3].map(|n| &cluster.nodes[n]);
-    let builder = patient(Backend::cluster(cluster.urls()));
+    let builder = unpaused(Backend::cluster(cluster.urls()));
     let backend = builder.connect().await.unwrap();
     isolate_first_node(&cluster).await;
     let key = key(&name);
@@ -72,7 +72,7 @@ async fn a_native_command_that_finds_the_cluster_down_makes_the_client_read_the_
     let cluster = RedisCluster::start();
     let proxies = proxied(&cluster).await;
     let proxy = &proxies[cluster.master_of(cluster.slot_of("k"))];
-    let builder = patient(Backend::cluster([proxy.url()])).with_native_commands();
+    let builder = unpaused(Backend::cluster([proxy.url()])).with_native_commands();
     let backend = builder.connect().await.unwrap();
     let down =
         Action::inject("-CLUSTERDOWN The cluster is down and only accepts read commands\r\n");

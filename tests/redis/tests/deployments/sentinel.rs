@@ -53,7 +53,7 @@ async fn the_primary_is_found_although_two_sentinels_do_not_answer() {
     let mut sentinel = start();
     sentinel.sentinels[0].stop();
     sentinel.sentinels[1].pause();
-    let connecting = patient(Backend::sentinel(sentinel.urls(), RedisSentinel::NAME)).connect();
+    let connecting = unpaused(Backend::sentinel(sentinel.urls(), RedisSentinel::NAME)).connect();
     let backend = soon("a connection", connecting).await.unwrap();
     take(&backend, &key("k"), &owner()).await;
 }
@@ -72,7 +72,7 @@ async fn the_primary_is_found_although_a_sentinel_names_an_unresponsive_server()
     }
     let later = Proxy::start(later.port()).await;
     later.set_latency(50 * MS);
-    let connecting = patient(Backend::sentinel([first.url(), later.url()], "other")).connect();
+    let connecting = unpaused(Backend::sentinel([first.url(), later.url()], "other")).connect();
     let backend = soon("a connection", connecting).await.unwrap();
     take(&backend, &key("k"), &owner()).await;
 }
@@ -148,7 +148,7 @@ async fn the_primary_needs_no_role_command() {
     };
     let _ = always("SENTINEL", address);
     let roles = always("ROLE", "-ERR unknown command 'ROLE'\r\n".to_owned());
-    let backend = patient(Backend::sentinel([proxy.url()], "main")).connect();
+    let backend = unpaused(Backend::sentinel([proxy.url()], "main")).connect();
     take(&backend.await.unwrap(), &key("k"), &owner()).await;
     assert!(roles.count() > 0);
 }
@@ -169,7 +169,7 @@ async fn sentinels_and_the_primary_have_separate_passwords() {
     let asking = sentinel.sentinels.iter();
     let asking = asking.map(|one| one.url_for("asks", "asks-secret"));
     for sentinels in [sentinel.urls(), asking.collect()] {
-        let backend = patient(Backend::sentinel(sentinels, &primary)).connect();
+        let backend = unpaused(Backend::sentinel(sentinels, &primary)).connect();
         let (backend, mine) = (backend.await.unwrap(), owner());
         let key = prefixed("k");
         let mut wakeup = subscribe(&backend, &key).await;

@@ -20,7 +20,7 @@ fn shard_channels(node: &RedisServer) -> usize {
 #[tokio::test]
 async fn waiting_for_changing_names_keeps_the_connection_for_wakeups() {
     let cluster = RedisCluster::start();
-    let backend = patient(Backend::cluster(cluster.urls())).connect();
+    let backend = unpaused(Backend::cluster(cluster.urls())).connect();
     let (backend, node) = (backend.await.unwrap(), cluster.server_of("k"));
     let mut wakeup = subscribe(&backend, &key("k")).await;
     let first = subscribed_connections(node);

@@ -14,7 +14,7 @@ async fn a_server_without_a_valid_certificate_is_refused() {
         (AUTHORITY.localhost(), &stranger, "invalid peer certificate"),
     ] {
         let server = options(identity).start();
-        let builder = patient(Backend::builder(server.url()));
+        let builder = unpaused(Backend::builder(server.url()));
         let builder = builder.with_certificates(trusting(&authority.certificate()));
         let error = builder.connect().await.unwrap_err();
         assert_error(&error, BackendErrorKind::Permanent, reason);
@@ -33,7 +33,7 @@ async fn a_certificate_needs_the_name_in_the_url_and_no_address() {
         let url = format!("{}?protocol={protocol}", server.url());
         let builder = Backend::builder(url);
         let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
-        let backend = patient(builder).connect().await.unwrap();
+        let backend = unpaused(builder).connect().await.unwrap();
         round_trip(&backend).await;
         subscribe(&backend, &key("k")).await;
     }
@@ -78,7 +78,7 @@ async fn a_server_may_require_a_client_certificate() {
     let server = server.start();
     let builder = Backend::builder(server.url());
     let ours = showing(&AUTHORITY.localhost(), &AUTHORITY);
-    let works = patient(builder.clone()).with_certificates(ours);
+    let works = unpaused(builder.clone()).with_certificates(ours);
     round_trip(&works.connect().await.unwrap()).await;
     let strangers = showing(&Authority::new().localhost(), &AUTHORITY);
     for certificates in [trusting(&AUTHORITY.certificate()), strangers] {

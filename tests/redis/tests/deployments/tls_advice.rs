@@ -15,7 +15,7 @@ const WRITE_REDISS: &str = "write rediss:// instead of redis://";
 
 /// Checks the errors of connecting and of an attempt, and the finding of `fencelock check`.
 async fn assert_advises(url: &str, kind: BackendErrorKind, advice: &str) {
-    let builder = || patient(Backend::builder(url));
+    let builder = || unpaused(Backend::builder(url));
     let error = builder().connect().await.unwrap_err();
     assert_error(&error, kind, advice);
 
@@ -84,7 +84,7 @@ async fn a_certificate_for_another_name_must_itself_be_in_cacert() {
 async fn the_advice_says_that_the_certificates_of_the_builder_override_cacert() {
     let server = options(AUTHORITY.localhost()).start();
     let stranger = trusting(&Authority::new().certificate());
-    let builder = patient(Backend::builder(server.url())).with_certificates(stranger);
+    let builder = unpaused(Backend::builder(server.url())).with_certificates(stranger);
     let error = builder.connect().await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "`with_certificates`");
 }
@@ -133,7 +133,7 @@ async fn a_port_that_ignores_plain_text_or_sends_an_alert_may_need_rediss() {
 
 #[tokio::test]
 async fn a_closed_port_gets_no_advice_about_tls() {
-    let builder = patient(Backend::builder(format!("redis://{}", closed())));
+    let builder = unpaused(Backend::builder(format!("redis://{}", closed())));
     let error = builder.connect().await.unwrap_err();
     assert!(!error.to_string().contains("TLS"), "{error}");
 }

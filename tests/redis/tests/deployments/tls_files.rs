@@ -38,7 +38,7 @@ async fn the_url_can_name_the_ca_and_a_client_certificate() {
         soon("a wake-up", wakeup.notified()).await;
     }
     let stranger = trusting(&Authority::new().certificate());
-    let overridden = patient(Backend::builder(url)).with_certificates(stranger);
+    let overridden = unpaused(Backend::builder(url)).with_certificates(stranger);
     let error = overridden.connect().await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "invalid peer");
 }
@@ -72,7 +72,10 @@ async fn a_file_is_read_only_up_to_a_limit() {
         let content = std::fs::read(&path).unwrap();
         let file = std::fs::File::create(&path).unwrap();
         file.set_len(5 << 20).unwrap();
-        let error = patient(Backend::builder(&url)).connect().await.unwrap_err();
+        let error = unpaused(Backend::builder(&url))
+            .connect()
+            .await
+            .unwrap_err();
         let text = format!("cannot read `{name}`: it is larger than 4 MiB");
         assert_error(&error, BackendErrorKind::Permanent, &text);
         std::fs::write(&path, content).unwrap();
@@ -92,7 +95,7 @@ async fn a_missing_or_rejected_client_certificate_is_permanent_and_named() {
             ("cert=absent&key=very-secret", "cannot read `cert`"),
             (&stranger, "rejected the client certificate"),
         ] {
-            let builder = patient(Backend::builder(format!("{url}&{parameters}")));
+            let builder = unpaused(Backend::builder(format!("{url}&{parameters}")));
             let error = builder.connect().await.unwrap_err();
             assert_error(&error, BackendErrorKind::Permanent, text);
             assert!(!printed(&error).contains("very-secret"), "{error}");
@@ -108,7 +111,7 @@ async fn a_rejected_client_certificate_is_an_error_even_if_the_server_requires_n
     let args = ["--tls-auth-clients", "optional"];
     let server = options(AUTHORITY.localhost()).with_args(args).start();
     let url = format!("{}?{cacert}&{stranger}", server.url());
-    let error = patient(Backend::builder(url)).connect().await.unwrap_err();
+    let error = unpaused(Backend::builder(url)).connect().await.unwrap_err();
     let text = "rejected the client certificate";
     assert_error(&error, BackendErrorKind::Permanent, text);
 }
@@ -134,7 +137,7 @@ async fn an_unusable_file_is_an_error_that_names_its_parameter() {
             "cannot read `ssl_certfile`",
         ),
     ] {
-        let builder = patient(Backend::builder(format!("{}?{parameters}", server.url())));
+        let builder = unpaused(Backend::builder(format!("{}?{parameters}", server.url())));
         let error = builder.connect().await.unwrap_err();
         assert_error(&error, BackendErrorKind::Permanent, text);
         assert!(!printed(&error).contains("very-secret"), "{error}");
@@ -196,7 +199,7 @@ async fn cacert_replaces_the_cas_of_the_system_and_ssl_ca_certs_adds_to_them() {
             round_trip(&connected(format!("{url}?{parameters}")).await).await;
         }
         for parameters in [&replacing, &format!("{replacing}&{added}")] {
-            let builder = patient(Backend::builder(format!("{url}?{parameters}")));
+            let builder = unpaused(Backend::builder(format!("{url}?{parameters}")));
             let error = builder.connect().await.unwrap_err();
             assert_error(&error, BackendErrorKind::Permanent, "invalid peer");
         }

@@ -11,7 +11,7 @@ use crate::support::*;
 async fn connect(cluster: &RedisCluster) -> Backend {
     let builder = Backend::cluster([cluster.nodes[0].url()]);
     let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
-    patient(builder).connect().await.unwrap()
+    unpaused(builder).connect().await.unwrap()
 }
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn a_killed_primary_behind_sentinel_is_replaced_by_its_successor() {
 #[tokio::test]
 async fn nodes_without_a_valid_certificate_are_refused() {
     let is_refused = async |builder: BackendBuilder, reason: &str| {
-        let connecting = patient(builder).connect();
+        let connecting = unpaused(builder).connect();
         let error = soon("a refusal", connecting).await.unwrap_err();
         assert!(error.to_string().contains(reason), "{error}");
     };
@@ -118,7 +118,7 @@ async fn a_lock_survives_a_failover_if_the_sentinels_announce_addresses() {
     let sentinel = sentinels_that_announce_addresses();
     let builder = Backend::sentinel(sentinel.urls(), format!("rediss://{}", RedisSentinel::NAME));
     let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
-    let backend = patient(builder).connect().await.unwrap();
+    let backend = unpaused(builder).connect().await.unwrap();
     locks_outlive_their_server(sentinel, backend, RedisServer::stop).await;
 }
 
@@ -135,7 +135,7 @@ async fn an_announced_primary_needs_a_certificate_for_its_address_or_the_host_of
         sentinel.cli(&["SENTINEL", "REMOVE", "other"]);
         sentinel.cli(&["SENTINEL", "MONITOR", "other", "127.0.0.2", &port, "2"]);
         let url = format!("rediss://other?protocol={protocol}");
-        let builder = patient(Backend::sentinel([sentinel.url()], url));
+        let builder = unpaused(Backend::sentinel([sentinel.url()], url));
         let builder = builder.with_certificates(trusting(&AUTHORITY.certificate()));
         (builder.connect().await, primary)
     };

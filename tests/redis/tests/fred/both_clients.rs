@@ -158,7 +158,7 @@ mod deployments {
         let cluster = lock_testkit::server::RedisCluster::start();
         let redis = RedisBackend::cluster(cluster.urls()).with_connect_timeout(20 * SECOND);
         let redis = redis.with_response_timeout(20 * SECOND);
-        let fred = patient(Backend::cluster(cluster.urls())).connect().await;
+        let fred = unpaused(Backend::cluster(cluster.urls())).connect().await;
         let (redis, fred) = (redis.connect().await.unwrap(), fred.unwrap());
         for name in ["a", "b", "c", "d", "{tag}k"] {
             of_one_owner(&redis, &fred, &key(name)).await;

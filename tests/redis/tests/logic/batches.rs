@@ -482,7 +482,7 @@ mod deployments {
     #[tokio::test]
     async fn locks_of_a_cluster_share_a_command_if_they_have_the_same_hash_tag() {
         let cluster = RedisCluster::start();
-        let backend = patient(Backend::cluster(cluster.urls())).connect().await;
+        let backend = unpaused(Backend::cluster(cluster.urls())).connect().await;
         let backend = backend.unwrap();
         for (name, expected) in [("{tag}", 2), ("other", 20)] {
             let keys: Vec<_> = (0..20).map(|n| key(&format!("{name}{n}"))).collect();

@@ -12,7 +12,7 @@ use crate::support::log::Log;
 use crate::support::*;
 
 fn lazy(url: impl AsRef<str>) -> Backend {
-    patient(Backend::builder(url)).connect_lazy().unwrap()
+    unpaused(Backend::builder(url)).connect_lazy().unwrap()
 }
 
 fn evicting_server() -> RedisServer {
@@ -33,7 +33,7 @@ async fn connecting_fails_if_the_server_has_a_limit_and_an_evicting_policy() {
         set_eviction(&server, limit, policy);
         for url in [server.url(), format!("{}?protocol=resp2", server.url())] {
             assert_eq!(lazy(&url).may_evict().await.unwrap(), Some(evicts));
-            let error = patient(Backend::builder(url)).connect().await.err();
+            let error = unpaused(Backend::builder(url)).connect().await.err();
             assert_eq!(error.is_some(), evicts, "{limit} {policy}: {error:?}");
             if let Some(error) = error {
                 for part in [policy, "noeviction", "allow_eviction=true"] {
@@ -279,7 +279,7 @@ async fn the_check_fails_unless_eviction_is_allowed() {
     let allowing = connected(format!("{}?allow_eviction=true", server.url())).await;
     round_trip(&allowing).await;
     round_trip(&external(&server.url()).allow_eviction()).await;
-    let builder = patient(Backend::builder(server.url())).allow_eviction();
+    let builder = unpaused(Backend::builder(server.url())).allow_eviction();
     round_trip(&builder.connect().await.unwrap()).await;
     for (backend, verdict) in [
         (lazy(server.url()), Verdict::Failed),
@@ -312,7 +312,7 @@ async fn connecting_needs_no_answer_to_the_inspection() {
     proxy.clear();
     let gate = Gate::new();
     let held = proxy.on(inspections()).action(Action::hold_request(&gate));
-    let connecting = patient(Backend::builder(proxy.url())).connect();
+    let connecting = unpaused(Backend::builder(proxy.url())).connect();
     let time_passes = async {
         held.reach(1).await;
         jump_ahead(21 * SECOND).await;

@@ -280,7 +280,7 @@ async fn native_commands_are_tried_until_one_is_available() {
         always("DELIFEQ", &format!("-ERR {text}\r\n"));
         let delete = always("DELEX", ":1\r\n");
         let nameless = proxy.on(Match::command([""])).count();
-        let builder = patient(Backend::builder(proxy.url())).with_native_commands();
+        let builder = unpaused(Backend::builder(proxy.url())).with_native_commands();
         let backend = builder.connect().await.unwrap().without_wakeups();
         let (key, mine) = (key("k"), owner());
         let answer = attempt(&backend, &key, &mine).await.unwrap();
@@ -334,18 +334,18 @@ mod deployments {
         let args = missing.map(|command| ["--rename-command", command, ""]);
         let options = RedisOptions::new().with_args(args.concat());
         let cluster = RedisCluster::with(&options, 1, 0);
-        waiters_get_their_turn(patient(Backend::cluster(cluster.urls()))).await;
+        waiters_get_their_turn(unpaused(Backend::cluster(cluster.urls()))).await;
         let server = &cluster.nodes[0];
         let port = rewriting(&server.url(), |request| run_behind(BEFORE_REDIS_7, request));
         let port = port.to_string();
         let announced = server.cli(&["CONFIG", "SET", "cluster-announce-port", &port]);
         assert_eq!(announced.text(), "OK");
         let older = Backend::cluster([format!("redis://127.0.0.1:{port}")]);
-        waiters_get_their_turn(patient(older)).await;
+        waiters_get_their_turn(unpaused(older)).await;
         if Program::Valkey.find().is_some() {
             let options = options.with_program(Program::Valkey);
             let cluster = RedisCluster::with(&options, 1, 0);
-            let builder = patient(Backend::cluster(cluster.urls()));
+            let builder = unpaused(Backend::cluster(cluster.urls()));
             waiters_get_their_turn(builder.with_native_commands()).await;
         }
     }
@@ -371,7 +371,7 @@ mod deployments {
         });
         let announced = server.cli(&["CONFIG", "SET", "cluster-announce-port", &port.to_string()]);
         assert_eq!(announced.text(), "OK");
-        let builder = patient(Backend::cluster([format!("redis://127.0.0.1:{port}")]));
+        let builder = unpaused(Backend::cluster([format!("redis://127.0.0.1:{port}")]));
         let backend = builder.connect().await.unwrap();
         let error = attempt(&backend, &key("k"), &owner()).await.unwrap_err();
         let advice = "`without_server_clock`";
@@ -389,7 +389,7 @@ mod deployments {
     async fn a_cluster_that_is_briefly_down_delays_locks() {
         let cluster = one_node(&["--cluster-allow-reads-when-down", "yes"]);
         let server = &cluster.nodes[0];
-        let builder = patient(Backend::cluster(cluster.urls()));
+        let builder = unpaused(Backend::cluster(cluster.urls()));
         let backend = builder.connect().await.unwrap();
         let (held, mine) = (key("held"), owner());
         take(&backend, &held, &mine).await;

@@ -135,7 +135,7 @@ mod deployments {
     #[tokio::test]
     async fn a_held_lock_is_busy_while_its_slot_moves() {
         let cluster = RedisCluster::start();
-        let backend = patient(Backend::cluster(cluster.urls())).connect().await;
+        let backend = unpaused(Backend::cluster(cluster.urls())).connect().await;
         let (backend, key, mine) = (backend.unwrap(), key("k"), owner());
         take(&backend, &key, &mine).await;
         let slot = cluster.slot_of("k");

@@ -142,7 +142,7 @@ async fn a_read_joins_no_batch_that_was_sent_before_it_began() {
 #[tokio::test]
 async fn on_a_cluster_only_the_reads_of_one_slot_share_a_request() {
     let cluster = RedisCluster::start();
-    let backend = patient(Backend::cluster(cluster.urls())).connect().await;
+    let backend = unpaused(Backend::cluster(cluster.urls())).connect().await;
     let backend = backend.unwrap();
     let keys = ["a", "b", "c", "{x}1", "{x}2", "{x}3", "{y}1", "{y}2"].map(key);
     for key in &keys {

@@ -45,7 +45,7 @@ async fn a_slow_inspection_does_not_use_up_the_timeout_of_a_single_attempt() {
     is_granted_soon(&pausing_at(server.url()), &prefixed("first")).await;
     let proxy = TcpProxy::start(server.port());
     let url = format!("redis://127.0.0.1:{}?recovery_pause=200s", proxy.port());
-    let locks = Locks::new(connected(url).await).with_options(lasting());
+    let locks = Locks::new(connected_with_pause(url).await).with_options(lasting());
     let lock = locks.with_prefix("lock:").lock("k");
     let lock = lock.with_op_timeout(5 * SECOND);
     proxy.set_delay(1300 * MS);
@@ -55,7 +55,7 @@ async fn a_slow_inspection_does_not_use_up_the_timeout_of_a_single_attempt() {
 #[tokio::test]
 async fn a_restart_stops_only_new_locks_of_the_prefixes_that_were_in_use() {
     let mut server = RedisServer::start();
-    let holder = connected(format!("{}?recovery_pause=200s", server.url())).await;
+    let holder = connected_with_pause(format!("{}?recovery_pause=200s", server.url())).await;
     let locks = Locks::new(holder.clone()).with_options(lasting());
     let locks = locks.with_prefix("lock:");
     let guard = locks.lock("kept").acquire().await.unwrap();
@@ -66,7 +66,7 @@ async fn a_restart_stops_only_new_locks_of_the_prefixes_that_were_in_use() {
     is_paused(&holder, &prefixed("new")).await;
     assert_eq!(verdict(&pausing_at(server.url())).await, Verdict::Warning);
     let error = locks.lock("new").try_acquire().await.unwrap_err();
-    for part in ["recovery pause ends in", "`recovery_pause`"] {
+    for part in ["recovery pause ends in", "`recovery_pause=0`"] {
         assert!(printed(&error).contains(part), "{error}");
     }
     assert!(error.is_retryable() && !error.is_busy(), "{error}");
@@ -102,7 +102,7 @@ async fn a_restart_stops_only_new_locks_of_the_prefixes_that_were_in_use() {
         }
     }
 
-    let without = connected(format!("{}?recovery_pause=0", server.url())).await;
+    let without = connected_with_pause(format!("{}?recovery_pause=0", server.url())).await;
     assert_eq!(wait_for(&without, &prefixed("new")).await, Duration::ZERO);
     assert_eq!(verdict(&without).await, Verdict::Passed);
 }
@@ -123,7 +123,8 @@ async fn the_marker_costs_one_request_for_each_connection_prefix_and_minute() {
         }
         requests.count() - before
     };
-    let without = work(&connected(format!("{}?recovery_pause=0", proxy.url())).await).await;
+    let without =
+        work(&connected_with_pause(format!("{}?recovery_pause=0", proxy.url())).await).await;
     assert_eq!(markers.count(), 0);
     let builder = patient(Backend::builder(proxy.url())).with_recovery_pause(LASTING);
     let backend = builder.connect().await.unwrap();
@@ -159,7 +160,7 @@ async fn the_marker_has_the_prefix_expires_and_is_no_lock() {
     let server = RedisServer::start();
     let backend = pausing_at(server.url());
     wait_for(&backend, &prefixed("k")).await;
-    assert_eq!(entries(&server), [MARKER]);
+    assert!(exists(&server, MARKER) && entries(&server).is_empty());
     let days = (pttl(&server, MARKER) + 3_600_000) / 86_400_000;
     assert_eq!(days, 35);
     assert_eq!(list(&backend, "").await, []);

@@ -169,7 +169,7 @@ async fn a_full_server_is_a_transient_error() {
         server.cli(&["CONFIG", "SET", "maxclients", "1"]);
         for protocol in ["", "?protocol=resp2", "?protocol=resp3"] {
             let url = format!("{}{protocol}", server.url());
-            let error = patient(Backend::builder(url)).connect().await.unwrap_err();
+            let error = unpaused(Backend::builder(url)).connect().await.unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Transient, "{error}");
         }
         drop(first);
@@ -188,7 +188,7 @@ async fn a_busy_server_that_refuses_to_select_a_database_is_a_transient_error() 
         let url = format!("{}/3?protocol={protocol}", proxy.url());
         let busy = Action::inject("-BUSY Redis is busy running a script.\r\n");
         let selects = proxy.on(Match::command(["SELECT"])).action(busy);
-        let builder = patient(Backend::builder(url));
+        let builder = unpaused(Backend::builder(url));
         let error = builder.clone().connect().await.unwrap_err();
         assert_error(&error, BackendErrorKind::Transient, "BUSY");
         assert_eq!(selects.count(), 1);
@@ -246,7 +246,7 @@ async fn resp2_is_used_behind_a_proxy_that_closes_the_connection_on_hello() {
 async fn commands_that_are_sent_together_keep_their_order_in_a_task_without_budget() {
     let server = RedisServer::start();
     let proxy = Proxy::start(server.port()).await;
-    let builder = patient(Backend::builder(proxy.url())).with_native_commands();
+    let builder = unpaused(Backend::builder(proxy.url())).with_native_commands();
     let backend = builder.connect().await.unwrap();
     let (sender, received) = std::sync::mpsc::channel();
     let record =

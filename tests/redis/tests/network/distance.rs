@@ -90,7 +90,7 @@ impl Distant<'_> {
     /// A new client connects, takes a free lock with one attempt, and waits for a busy one.
     async fn is_served_in_turn(&self, name: &str) -> Result<(), Late> {
         let other = async || {
-            let backend = patient(self.other.clone()).connect().await.unwrap();
+            let backend = unpaused(self.other.clone()).connect().await.unwrap();
             let options = lasting().with_recheck(50 * MS);
             Locks::new(backend).lock(name).with_options(options)
         };

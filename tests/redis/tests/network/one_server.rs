@@ -16,7 +16,7 @@ impl<const RESP: u8> Deployment for Patient<RESP> {
     type Servers = RedisServer;
 
     async fn client(urls: Vec<String>) -> Backend {
-        connected(format!("{}?protocol=resp{RESP}", urls[0])).await
+        connected_with_pause(format!("{}?protocol=resp{RESP}", urls[0])).await
     }
 }
 

@@ -225,8 +225,9 @@ async fn loss_after(act: impl AsyncFnOnce(&RedisServer)) -> LossReason {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_holder_loses_its_lock_if_somebody_else_has_had_it() {
-    let without_pause =
-        async |server: &RedisServer| connected(format!("{}?recovery_pause=0", server.url())).await;
+    let without_pause = async |server: &RedisServer| {
+        connected_with_pause(format!("{}?recovery_pause=0", server.url())).await
+    };
     let rival = async |server: &RedisServer| {
         works(
             &Locks::new(without_pause(server).await)

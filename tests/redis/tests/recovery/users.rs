@@ -14,12 +14,6 @@ use crate::support::*;
 /// The default wait is as long as the default pause.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn with_default_settings_a_holder_keeps_its_lock_and_a_new_lock_waits() {
-    if passed_with_default_pause(concat!(
-        module_path!(),
-        "::with_default_settings_a_holder_keeps_its_lock_and_a_new_lock_waits"
-    )) {
-        return;
-    }
     let mut server = RedisServer::start();
     let url = server.url();
     let lock = async |name| Locks::new(Backend::connect(&url).await.unwrap()).lock(name);
@@ -38,7 +32,7 @@ async fn a_job_that_ends_just_after_a_restart_runs_once() {
     let url = format!("{}?recovery_pause=6s", server.url());
     let month = Period::at(Per::Month, SystemTime::UNIX_EPOCH, "UTC").unwrap();
     let job = async || {
-        let locks = Locks::new(connected(&url).await).with_options(lasting());
+        let locks = Locks::new(connected_with_pause(&url).await).with_options(lasting());
         locks
             .with_prefix("lock:")
             .lock("job")

@@ -19,36 +19,8 @@ impl Deployment for LeastRights {
 
     async fn client(urls: Vec<String>) -> Backend {
         let url = urls[0].replace("redis://", "redis://locks:pw@");
-        let url = format!("{url}?protocol=resp2");
-        connected(url).await
-    }
-}
-
-/// With the recovery pause, which the other deployments turn off.
-pub struct Pausing;
-
-impl Deployment for Pausing {
-    type Backend = Backend;
-    type Servers = RedisServer;
-    // The cases expect a grant immediately after a restart.
-    const GAPS: &'static [Gap] = &[Gap::Restart, Gap::SurvivesRestart];
-    const PREFIX: &'static str = "lock:";
-
-    fn start() -> RedisServer {
-        let server = LeastRights::start();
-        // A new server waits for reports after its first use. The caller may be in a runtime.
-        let backend = recovery::pausing_at(server.url().replace("redis://", "redis://locks:pw@"));
-        let first_use = move || {
-            let runtime = tokio::runtime::Runtime::new().unwrap();
-            runtime.block_on(recovery::is_granted_soon(&backend, &prefixed("first")));
-        };
-        std::thread::spawn(first_use).join().unwrap();
-        server
-    }
-
-    async fn client(urls: Vec<String>) -> Backend {
-        let url = urls[0].replace("redis://", "redis://locks:pw@");
-        connected(format!("{url}?recovery_pause=30s")).await
+        let url = with_parameter(&url, "protocol=resp2");
+        connected_with_pause(url).await
     }
 }
 

@@ -20,7 +20,7 @@ impl Deployment for Valkey {
     }
 
     async fn client(urls: Vec<String>) -> Backend {
-        connected(&urls[0]).await
+        connected_with_pause(&urls[0]).await
     }
 }
 

@@ -141,7 +141,7 @@ async fn rotating_client(server: &RedisServer, is_native: bool) -> (Backend, Arc
     }
     let logins = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&logins);
-    let mut builder = patient(Backend::builder(server.url())).with_credentials(move || {
+    let mut builder = unpaused(Backend::builder(server.url())).with_credentials(move || {
         let is_first = counter.fetch_add(1, Ordering::SeqCst) == 0;
         let user = if is_first { "old" } else { "new" };
         std::future::ready(Ok::<_, Infallible>((user.to_owned(), "pw".to_owned())))
@@ -199,7 +199,7 @@ async fn a_revoked_permission_for_asking_causes_a_login_with_the_current_credent
     }
     let user = Arc::new(std::sync::Mutex::new("old"));
     let current = Arc::clone(&user);
-    let builder = patient(Backend::cluster(cluster.urls())).with_credentials(move || {
+    let builder = unpaused(Backend::cluster(cluster.urls())).with_credentials(move || {
         let user = (*current.lock().unwrap()).to_owned();
         std::future::ready(Ok::<_, Infallible>((user, "pw".to_owned())))
     });

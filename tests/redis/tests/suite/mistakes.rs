@@ -8,7 +8,7 @@ const SECRET: &str = "very-secret";
 
 /// All calls name the cause: concurrent ones, and those that follow immediately.
 async fn assert_calls_fail(url: String, kind: BackendErrorKind, cause: &str) {
-    let backend = patient(Backend::builder(url)).connect_lazy().unwrap();
+    let backend = unpaused(Backend::builder(url)).connect_lazy().unwrap();
     for _ in 0..3 {
         let calls = ["a", "b"].map(async |name| attempt(&backend, &key(name), &owner()).await);
         for result in join_all(calls).await {
@@ -46,7 +46,7 @@ async fn a_lazy_client_names_a_server_that_is_no_cluster_and_rarely_asks_it() {
 
     let proxy = lock_testkit::tcp_proxy::TcpProxy::start(server.port());
     let url = url.replace(&server.port().to_string(), &proxy.port().to_string());
-    let backend = patient(Backend::builder(url)).connect_lazy().unwrap();
+    let backend = unpaused(Backend::builder(url)).connect_lazy().unwrap();
     let call = async || attempt(&backend, &key("k"), &owner()).await.unwrap_err();
     assert_error(&call().await, BackendErrorKind::Permanent, "write redis://");
     let start = Moment::now();

@@ -18,13 +18,13 @@ async fn wrong_credentials_are_permanent_and_never_printed() {
         format!("redis://:{SECRET}-not@{host}?protocol=resp3"),
         format!("redis://{host}"),
     ] {
-        let error = patient(Backend::builder(url)).connect().await.unwrap_err();
+        let error = unpaused(Backend::builder(url)).connect().await.unwrap_err();
         assert_error(&error, BackendErrorKind::Permanent, "credentials");
         assert!(!printed(&error).contains(SECRET), "{error:?}");
     }
     // Without a password, a RESP2 client may send nothing before the first call.
     let builder = Backend::builder(format!("redis://{host}?protocol=resp2"));
-    let error = match patient(builder).connect().await {
+    let error = match unpaused(builder).connect().await {
         Ok(backend) => attempt(&backend, &key("k"), &owner()).await.unwrap_err(),
         Err(error) => error,
     };
@@ -93,7 +93,7 @@ async fn urls_of_valkey_and_of_unix_sockets_have_the_same_parts() {
         ("db=x", BackendErrorKind::Invalid),
     ] {
         let url = format!("unix://{socket}?{query}&pass={SECRET}");
-        let error = patient(Backend::builder(url)).connect().await.unwrap_err();
+        let error = unpaused(Backend::builder(url)).connect().await.unwrap_err();
         assert_eq!(error.kind(), kind, "{query}: {error}");
         assert!(!printed(&error).contains(SECRET), "{error:?}");
     }
@@ -164,7 +164,7 @@ async fn no_error_and_no_settings_show_a_password() {
 #[tokio::test]
 async fn no_error_of_a_call_shows_a_password_or_an_owner() {
     let mut server = RedisOptions::new().with_password(SECRET).start();
-    let builder = patient(Backend::builder(server.url()));
+    let builder = unpaused(Backend::builder(server.url()));
     let backend = builder.connect().await.unwrap();
     let (lock, mine) = (key("k"), owner());
     take(&backend, &lock, &mine).await;
@@ -263,7 +263,7 @@ async fn the_first_error_names_the_missing_right() {
         server.add_user("locks", "pw", &rights);
         let url = server.url_for("locks", "pw");
         for url in [url.clone(), format!("{url}?protocol=resp2")] {
-            let connecting = patient(Backend::builder(url)).connect();
+            let connecting = unpaused(Backend::builder(url)).connect();
             first_use_names_missing_right(missing, LEAST_RIGHTS, connecting).await;
             assert_eq!(server.cli(&["DBSIZE"]).integer(), 0, "{missing}");
         }
@@ -302,7 +302,7 @@ async fn a_missing_right_is_named_if_the_lock_is_busy_or_resumed_from_a_ticket()
         let rights = LEAST_RIGHTS.replace(&format!("+{missing} "), "");
         server.add_user("locks", "pw", &rights);
         for from in [None, Some(&mine)] {
-            let builder = patient(Backend::builder(server.url_for("locks", "pw")));
+            let builder = unpaused(Backend::builder(server.url_for("locks", "pw")));
             let backend = builder.connect();
             let request = AcquireRequest::new(&key, &heir, TTL).with_from(from);
             let attempt = backend.await.unwrap().try_acquire(request).await;
@@ -348,7 +348,7 @@ async fn the_first_error_names_a_key_or_a_database_that_the_user_may_not_use() {
         assert_eq!(server.cli(&["DBSIZE"]).integer(), 0);
     }
     // Another database than the first.
-    let builder = patient(Backend::builder(format!("{url}/1")));
+    let builder = unpaused(Backend::builder(format!("{url}/1")));
     let error = builder.connect().await.unwrap_err();
     assert_error(&error, BackendErrorKind::Permanent, "'select'");
 }
@@ -398,7 +398,7 @@ async fn a_single_word_before_the_host_is_not_sent() {
         Backend::cluster([&url]),
         Backend::sentinel([&url], "main"),
     ] {
-        let error = patient(builder).connect().await.unwrap_err();
+        let error = unpaused(builder).connect().await.unwrap_err();
         assert_eq!(all_refusals(&server), [""; 0]);
         assert_error(&error, BackendErrorKind::Invalid, "redis://:password@host");
         assert!(!printed(&error).contains(SECRET), "{error:?}");

@@ -54,7 +54,7 @@ async fn a_password_that_is_rotated_late_delays_a_lock() {
     server.add_user("app", "new", "~* &* +@all");
     let asked = Arc::new(AtomicUsize::new(0));
     let url = server.url().replace("redis://", "redis://app@");
-    let builder = patient(Backend::builder(url)).with_credentials(move || {
+    let builder = unpaused(Backend::builder(url)).with_credentials(move || {
         let is_late = asked.fetch_add(1, Ordering::SeqCst) < 2;
         let password = if is_late { "old" } else { "new" };
         async move { Ok::<_, std::io::Error>((String::new(), password.to_owned())) }
@@ -112,7 +112,7 @@ async fn a_client_may_start_before_its_server() {
     let mut server = RedisServer::start();
     let url = server.url();
     server.stop();
-    let backend = patient(Backend::builder(url)).connect_lazy().unwrap();
+    let backend = unpaused(Backend::builder(url)).connect_lazy().unwrap();
     let lock = Locks::new(backend).with_options(lasting()).lock("k");
     let error = lock.try_acquire().await.unwrap_err();
     assert!(error.is_retryable() && !error.is_busy(), "{error}");

@@ -193,7 +193,7 @@ async fn pings_do_not_replace_a_subscription_that_answers() {
 #[tokio::test]
 async fn subscriptions_beyond_the_limit_are_refused() {
     let server = RedisServer::start();
-    let limited = |most| patient(Backend::builder(server.url())).with_subscriptions_at_most(most);
+    let limited = |most| unpaused(Backend::builder(server.url())).with_subscriptions_at_most(most);
     let backend = limited(2).connect().await.unwrap();
     let wakeups = backend.wakeups().unwrap();
     let first = wakeups.subscribe(&key("a"), None).await.unwrap();

@@ -90,7 +90,7 @@ async fn nothing_secret_is_logged_at_any_level() {
     let mut server = RedisOptions::new().with_password(SECRET).start();
     let (log, listening) = Log::start(Level::TRACE);
     let wrong = format!("redis://:{SECRET}-not@127.0.0.1:{}", server.port());
-    let refused = patient(Backend::builder(wrong)).connect().await;
+    let refused = unpaused(Backend::builder(wrong)).connect().await;
     refused.unwrap_err();
     let [lock, other] = [locks(&server).await, locks(&server).await].map(|locks| {
         let options = brief(6 * SECOND).with_op_timeout(5 * SECOND);

@@ -35,9 +35,20 @@ pub async fn locks(server: &RedisServer) -> Locks {
     Locks::new(connected(server.url()).await).with_options(lasting())
 }
 
-/// A client of the server at `url`, for a test that is not about connecting.
+/// An [`unpaused`] client of the server at `url`, for a test that is not about connecting.
 pub async fn connected(url: impl AsRef<str>) -> Backend {
+    unpaused(Backend::builder(url)).connect().await.unwrap()
+}
+
+/// A client with the recovery pause of `url`, or the default one.
+pub async fn connected_with_pause(url: impl AsRef<str>) -> Backend {
     patient(Backend::builder(url)).connect().await.unwrap()
+}
+
+/// Like [`patient`], for a test that starts its own server and is not about recovery. With a pause,
+/// its first attempt would wait 2 s, and the requests that it counts would include the marker's.
+pub fn unpaused(builder: BackendBuilder) -> BackendBuilder {
+    patient(builder).with_recovery_pause(Duration::ZERO)
 }
 
 /// For a test that is not about timeouts. The defaults can be too short on a
@@ -55,7 +66,7 @@ pub async fn impatient_client(url: &str) -> Backend {
 /// A client that gives up on an unresponsive server after `limit`. On a busy machine it may need
 /// several attempts to connect.
 pub async fn impatient(builder: BackendBuilder, limit: Duration) -> Backend {
-    let builder = builder.with_response_timeout(limit);
+    let builder = unpaused(builder).with_response_timeout(limit);
     let (builder, mut client) = (builder.with_connect_timeout(limit), None);
     eventually("a connection", async || {
         client = builder.clone().connect().await.ok();

@@ -1,4 +1,4 @@
-//! Clients with a recovery pause, which the other tests turn off.
+//! Clients whose recovery pause lasts longer than any test.
 
 use lock_core::backend::kit::RecoveryPause;
 
@@ -28,7 +28,8 @@ pub async fn wait_for(backend: &Backend, key: &LockKey) -> Duration {
     let mine = owner();
     let mut wait = None;
     eventually("a grant or a pause", async || {
-        wait = match attempt(backend, key, &mine).await {
+        let request = AcquireRequest::new(key, &mine, TTL);
+        wait = match backend.try_acquire(request).await {
             Ok(Attempt::Granted(_)) => {
                 still_held(backend.release(key, &mine).await);
                 Some(Duration::ZERO)

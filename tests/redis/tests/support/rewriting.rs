@@ -7,7 +7,8 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 pub fn rewriting(url: &str, rewrite: fn(&mut Vec<Vec<u8>>)) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
-    let server = url.strip_prefix("redis://").unwrap().to_owned();
+    let address = url.split('?').next().unwrap();
+    let server = address.strip_prefix("redis://").unwrap().to_owned();
     std::thread::spawn(move || {
         for client in listener.incoming() {
             let client = client.unwrap();

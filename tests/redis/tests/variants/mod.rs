@@ -22,14 +22,6 @@ mod resp2_with_minimum_permissions {
     );
 }
 
-mod with_recovery_pause {
-    // The group `extended` lists locks, for which this user lacks the permission `+scan`.
-    lock_testkit::backend_tests!(
-        fixture = super::Deployed<crate::setups::settings::Pausing>,
-        only conformance, opt_in
-    );
-}
-
 mod persistent_without_handoff {
     lock_testkit::backend_tests!(fixture = super::Deployed<crate::setups::settings::KeepsData>);
 }

@@ -240,7 +240,7 @@ async fn waiters_try_again_by_themselves_if_nothing_can_wake_them() {
 const HELD_AND_ABSENT: &str = "*2\r\n$7\r\nrenewed\r\n$2\r\nha\r\n";
 
 async fn holding(proxy: &Proxy, renewals: &[RenewRequest<'_>]) -> Backend {
-    let builder = patient(Backend::builder(proxy.url())).with_response_timeout(LASTING);
+    let builder = unpaused(Backend::builder(proxy.url())).with_response_timeout(LASTING);
     let backend = builder.connect().await.unwrap();
     for renewal in renewals {
         take(&backend, renewal.key, renewal.owner).await;

@@ -19,7 +19,7 @@ async fn a_waiter_that_gives_up_passes_its_wakeup_on() {
 #[tokio::test]
 async fn waiters_of_one_lock_subscribe_beyond_the_limit() {
     let (server, holder, _) = start().await;
-    let limited = patient(Backend::builder(server.url())).with_subscriptions_at_most(2);
+    let limited = unpaused(Backend::builder(server.url())).with_subscriptions_at_most(2);
     let backend = limited.connect().await.unwrap();
     let key = key("k");
     take(&holder, &key, &owner()).await;

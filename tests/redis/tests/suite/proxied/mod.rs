@@ -34,7 +34,7 @@ async fn through(proxy: &Proxy) -> Locks {
 }
 
 async fn backend(url: &str) -> Backend {
-    let builder = patient(Backend::builder(url)).with_response_timeout(LASTING);
+    let builder = unpaused(Backend::builder(url)).with_response_timeout(LASTING);
     builder.connect().await.unwrap()
 }
 

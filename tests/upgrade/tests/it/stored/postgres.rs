@@ -113,7 +113,8 @@ async fn a_stored_lock_stays_held_and_its_counter_continues_in_both_formats() {
         assert_eq!(session.next_payload().await, PAYLOAD);
 
         assert_eq!(attempt(&*backend, "k", 1).await, Some(TOKEN + 1));
-        let row = server.sql("SELECT encode(owner, 'escape'), token FROM fencelock");
+        let row =
+            server.sql("SELECT encode(owner, 'escape'), token FROM fencelock WHERE key = 'k'");
         assert_eq!(row, format!("{TODAY}|{}", TOKEN + 1));
         assert!(session.passes_check(TOKEN + 1).await);
         assert!(!session.passes_check(TOKEN).await);

@@ -23,7 +23,7 @@ const ARRIVAL: &str = "1700000000000000";
 async fn with_each_client(test: impl AsyncFn(&RedisServer, Store)) {
     for client in ["", "fred+"] {
         let server = RedisServer::start();
-        let connector = Connector::new(format!("{client}{}", server.url()));
+        let connector = Connector::new(format!("{client}{}?recovery_pause=0", server.url()));
         test(&server, connector.connect().await.unwrap()).await;
     }
 }
