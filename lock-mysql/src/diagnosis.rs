@@ -1,5 +1,7 @@
 //! Checks the connection, the table, the permissions and the server's settings, for operators.
 
+use std::sync::Arc;
+
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::{BackendError, BackendErrorKind};
 
@@ -9,7 +11,7 @@ use crate::recovery::Recovery;
 use crate::table::Table;
 use crate::url::Mode;
 
-pub(crate) async fn diagnose(table: &Table, recovery: &Recovery) -> Vec<Finding> {
+pub(crate) async fn diagnose(table: &Table, recovery: &Arc<Recovery>) -> Vec<Finding> {
     if let Err(error) = table.server.get().await {
         let mut finding = Finding::not_connected(&error);
         finding.advice = error.advice().map(Into::into).or(finding.advice);

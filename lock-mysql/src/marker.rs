@@ -24,6 +24,16 @@ pub(crate) struct Marker {
     previous_use: Option<Duration>,
 }
 
+/// What an inspection adds to the row.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Nothing,
+    /// Only a later use, which matters after the next failover.
+    LastUse,
+    /// A fact from which other clients must learn of the present pause.
+    Pause,
+}
+
 impl Marker {
     /// Returns `None` if `record` has an unknown format.
     pub(crate) fn parse(record: &str, written: Duration) -> Option<Self> {
@@ -73,14 +83,23 @@ impl Marker {
         marker
     }
 
-    /// Whether the row must be written, because `stored` lacks a fact of this marker.
-    pub(crate) fn adds_to(&self, stored: &Self) -> bool {
+    /// What this marker adds to the `stored` one.
+    pub(crate) fn change_from(&self, stored: Option<Self>) -> Change {
+        let Some(stored) = stored else {
+            return self.previous_use.map_or(Change::LastUse, |_| Change::Pause);
+        };
         let is_later = |time: Duration, known: Duration| time.saturating_sub(known) >= PRECISION;
         let [previous_use, known_previous_use] =
-            [self, stored].map(|marker| marker.previous_use.unwrap_or_default());
-        (self.server_id, self.first_seen) != (stored.server_id, stored.first_seen)
-            || is_later(self.last_use, stored.last_use)
+            [*self, stored].map(|marker| marker.previous_use.unwrap_or_default());
+        if (self.server_id, self.first_seen) != (stored.server_id, stored.first_seen)
             || is_later(previous_use, known_previous_use)
+        {
+            Change::Pause
+        } else if is_later(self.last_use, stored.last_use) {
+            Change::LastUse
+        } else {
+            Change::Nothing
+        }
     }
 
     /// The facts at the time of the last use.
@@ -122,7 +141,7 @@ mod tests {
         fn inspect(&mut self, server_id: u32, now: u64, reported_use: Option<u64>) -> (u64, bool) {
             let time = |seconds| Duration::from_secs(START.saturating_add(seconds));
             let marker = Marker::after_use(self.0, server_id, time(now), reported_use.map(time));
-            let writes = self.0.is_none_or(|stored| marker.adds_to(&stored));
+            let writes = marker.change_from(self.0) != Change::Nothing;
             if writes {
                 self.0 = Marker::parse(&marker.to_string(), time(now));
                 assert_eq!(self.0, Some(marker));

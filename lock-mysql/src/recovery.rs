@@ -16,13 +16,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lock_core::backend::force::{Finding, Verdict};
 use lock_core::backend::kit::{
-    InspectionTimer, MarkerActivity, OPERATOR_TIMEOUT, Pause, RecoveryPause, Sighting,
+    AbortOnDrop, InspectionTimer, MarkerActivity, OPERATOR_TIMEOUT, Pause, RecoveryPause, Sighting,
     WatchedServer, Watcher, boxed, lock, within,
 };
-use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment, SharedRuntime};
 use lock_record::WriteOutcome;
 
-use crate::marker::Marker;
+use crate::marker::{Change, Marker};
 use crate::pool::{self, Identity};
 use crate::table::{Table, Write};
 
@@ -33,6 +33,7 @@ const MAX_WRITES: usize = 4;
 #[derive(Debug)]
 pub(crate) struct Recovery {
     table: Table,
+    runtime: SharedRuntime,
     pub(crate) watcher: Watcher,
     last_inspection: Mutex<Option<Inspection>>,
     /// Held during an inspection, which concurrent callers share.
@@ -66,9 +67,10 @@ impl Inspection {
 }
 
 impl Recovery {
-    pub(crate) fn new(table: Table) -> Arc<Self> {
+    pub(crate) fn new(table: Table, runtime: SharedRuntime) -> Arc<Self> {
         Arc::new(Self {
             table,
+            runtime,
             watcher: Watcher::default(),
             last_inspection: Mutex::default(),
             inspecting: tokio::sync::Mutex::default(),
@@ -81,7 +83,7 @@ impl Recovery {
     }
 
     /// Returns the server on which a lock may get a new holder. Fails during a pause.
-    pub(crate) async fn admit(&self) -> Result<Identity, BackendError> {
+    pub(crate) async fn admit(self: &Arc<Self>) -> Result<Identity, BackendError> {
         let timer = InspectionTimer::start();
         let server = pool::identity(&self.table.server).await?;
         let inspection = match self.valid_inspection(server) {
@@ -137,7 +139,7 @@ impl Recovery {
         Ok(pause.and_then(|pause| pause.recovery_left()))
     }
 
-    pub(crate) async fn diagnose(&self) -> Finding {
+    pub(crate) async fn diagnose(self: &Arc<Self>) -> Finding {
         let finding = |verdict, error: BackendError| {
             let advice = error.advice().unwrap_or("run the check again");
             Finding::new("recovery", verdict, error.summary(), advice)
@@ -177,9 +179,18 @@ impl Recovery {
         lock(&self.last_inspection).filter(|last| last.is_valid(server, &now))
     }
 
-    /// Inspects the server, unless the last inspection is valid. A failure counts as not applied,
-    /// because no lock has changed.
-    async fn inspection(&self) -> Result<Inspection, BackendError> {
+    /// Inspects the server, unless the last inspection is valid. That runs on the library's thread,
+    /// because other attempts wait for it, and the application may stop polling this one.
+    async fn inspection(self: &Arc<Self>) -> Result<Inspection, BackendError> {
+        let recovery = Arc::clone(self);
+        let inspection = boxed(async move { recovery.inspect_in_turn().await });
+        let task = AbortOnDrop(self.runtime.handle().spawn(inspection));
+        let ended = |_| BackendError::transient("the inspection of the server was cancelled");
+        task.await.map_err(ended)?
+    }
+
+    /// A failure counts as not applied, because no lock has changed.
+    async fn inspect_in_turn(&self) -> Result<Inspection, BackendError> {
         let _turn = self.inspecting.lock().await;
         let server = pool::identity(&self.table.server).await?;
         if let Some(valid) = self.valid_inspection(server) {
@@ -218,7 +229,8 @@ impl Recovery {
             self.confirm(server)?;
             let reported_use = former_use.map(|used| row.now.saturating_sub(used.elapsed()));
             let marker = Marker::after_use(row.marker, server_id, row.now, reported_use);
-            if row.marker.is_some_and(|stored| !marker.adds_to(&stored)) {
+            let change = marker.change_from(row.marker);
+            if change == Change::Nothing {
                 return Ok(marker);
             }
             let write = Write {
@@ -227,8 +239,12 @@ impl Recovery {
                 lasts: RecoveryPause::MARKER_LIFETIME,
                 expected: row.version,
             };
-            if let WriteOutcome::Applied(_) = self.table.write(&[write]).await?.outcome {
-                return Ok(marker);
+            match self.table.write(&[write]).await.map(|batch| batch.outcome) {
+                Ok(WriteOutcome::Applied(_)) => return Ok(marker),
+                Ok(_) => {}
+                // A backup may have locked the table, and the attempt can still find its lock busy.
+                Err(_) if change == Change::LastUse => return Ok(marker),
+                Err(error) => return Err(error),
             }
         }
         Err(BackendError::transient(

@@ -37,7 +37,7 @@ pub(crate) struct Rows {
 impl Rows {
     pub(crate) fn new(table: Table, runtime: SharedRuntime) -> Self {
         Self {
-            recovery: Recovery::new(table.clone()),
+            recovery: Recovery::new(table.clone(), runtime.clone()),
             table,
             runtime,
             reads: Batches::new(MAX_BATCH).with_max_in_flight(BATCHES_IN_FLIGHT),

@@ -77,6 +77,8 @@ async fn a_lock_outlasts_a_galera_node_that_leaves_its_cluster() {
     assert!(guard.is_held());
     let rival = Locks::new(MysqlBackend::connect(url(good.port())).await.unwrap());
     assert!(rival.lock("k").try_acquire().await.unwrap_err().is_busy());
+    // A cluster has no marker, and so no recovery pause.
+    assert_eq!(good.sql("SELECT name FROM shop.fencelock"), "k");
     let release = async {
         sleep(5 * SECOND).await;
         guard.release().await.unwrap();

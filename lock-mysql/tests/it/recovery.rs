@@ -4,6 +4,7 @@ use std::assert_matches;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use lock_core::backend::force::Verdict;
 use lock_core::backend::kit::RecoveryPause;
 use lock_core::{
@@ -199,4 +200,35 @@ async fn a_cut_connection_and_a_restart_do_not_pause() {
     assert_eq!(wait_of(&backend).await, Duration::ZERO);
     server.restart();
     assert_eq!(wait_of(&backend).await, Duration::ZERO);
+}
+
+/// As in a stream of attempts whose consumer takes another lock.
+#[tokio::test]
+async fn an_attempt_that_is_not_polled_stops_no_other_one() {
+    let server = start();
+    let backend = MysqlBackend::connect(url(server.port())).await.unwrap();
+    let key = LockKey::new("other").unwrap();
+    let owner = Owner::fresh(None).unwrap();
+    let mut begun = backend.try_acquire(AcquireRequest::new(&key, &owner, HOUR));
+    assert!((&mut begun).now_or_never().is_none());
+    let locks = Locks::new(backend.clone());
+    let _guard = locks.lock("k").acquire().await.unwrap();
+}
+
+/// The trigger imitates a dump, which by default locks the table for reading.
+#[tokio::test]
+async fn a_held_lock_is_busy_although_the_marker_cannot_be_refreshed() {
+    let server = start();
+    let lock = async || {
+        let locks = Locks::new(MysqlBackend::connect(url(server.port())).await.unwrap());
+        locks.with_op_timeout(20 * SECOND).lock("k").with_ttl(HOUR)
+    };
+    lock().await.acquire().await.unwrap().leave_to_expire();
+    server.sql(
+        "UPDATE shop.fencelock SET written = written - 60000000 WHERE name LIKE '{server}%'; \
+         CREATE TRIGGER shop.blocked BEFORE UPDATE ON shop.fencelock FOR EACH ROW \
+         SIGNAL SQLSTATE 'HY000' SET MYSQL_ERRNO = 1205",
+    );
+    let error = lock().await.try_acquire().await.unwrap_err();
+    assert!(error.is_busy(), "{error}");
 }
