@@ -122,6 +122,11 @@ impl Recovery {
         !is_same_server || seen.at.until(last_use) >= RecoveryPause::REFRESH_INTERVAL
     }
 
+    /// Whether [`take_sighting`](Self::take_sighting) would report another server.
+    pub(crate) fn has_sighting(&self) -> bool {
+        lock(&self.memory).has_other_server
+    }
+
     /// Whether a marker has got another server since the last call.
     pub(crate) fn take_sighting(&self) -> Sighting {
         if std::mem::take(&mut lock(&self.memory).has_other_server) {

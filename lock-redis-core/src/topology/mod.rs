@@ -37,6 +37,7 @@ use connection::ManagedConnection;
 
 pub(crate) use cluster::MAX_REDIRECTIONS;
 use cluster::{Cluster, ClusterInfo};
+pub(crate) use recovery::Scan;
 use request::Transmission;
 pub(crate) use request::{Dispatch, Request};
 pub(crate) use resend::Resend;

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
 use lock_core::backend::kit::{MarkerActivity, RecoveryPause, boxed};
-use lock_core::backend::{BackendError, BackendErrorKind, LockKey};
+use lock_core::backend::{BackendError, BackendErrorKind, LockKey, Moment};
 
 use super::admission::{Conditions, Report};
 use super::connection::{ManagedConnection, facts_command};
-use super::facts::Facts;
+use super::facts::{Facts, Identity};
 use super::marker::{Coverage, Marker, MarkerUse, marker_key};
 use super::memory::{Evidence, MarkerId, PrefixId, Recovery};
 use super::opening::open_for_request;
@@ -24,6 +24,18 @@ type Primary = (Arc<ManagedConnection>, Option<u16>);
 
 /// How many markers one request updates. It blocks the server for a few milliseconds.
 const MAX_MARKERS: usize = 500;
+
+/// With more markers than that, looking at each one twice a second would cost more than all
+/// renewals. While their server stays the same, they only need a refresh, which can be this late.
+const SCAN_INTERVAL: Duration = Duration::from_secs(RecoveryPause::REFRESH_INTERVAL.as_secs() / 12);
+
+/// A pass over many markers, after which none was left to update.
+pub(crate) struct Scan {
+    /// One of their locks, which leads to their server.
+    key: LockKey,
+    identity: Identity,
+    at: Moment,
+}
 
 impl Deployment {
     /// Identifies the marker that covers `key`.
@@ -44,18 +56,44 @@ impl Deployment {
     }
 
     /// See [`WatchedServer::report`](lock_core::backend::kit::WatchedServer::report). `at` has the
-    /// slot that the markers had at their last use.
+    /// slot that the markers had at their last use. Returns a scan that can replace the next calls.
     pub(crate) async fn report(
         &self,
         markers: &[MarkerActivity],
         at: MarkerUse<'_>,
         is_held: bool,
-    ) {
+    ) -> Option<Scan> {
+        let key = &markers.first()?.key;
+        let identity = self.identity_at(key);
         let due = self.due_markers(markers, at, is_held);
+        self.update_all(&due, at, is_held).await;
+        if markers.len() <= MAX_MARKERS || !self.due_markers(due, at, is_held).is_empty() {
+            return None;
+        }
+        Some(Scan {
+            key: key.clone(),
+            identity: identity?,
+            at: Moment::now(),
+        })
+    }
+
+    /// Whether `scan` is recent, and the connection still leads to its server. This does no I/O.
+    pub(crate) fn is_current(&self, scan: &Scan) -> bool {
+        let identity = self.identity_at(&scan.key);
+        scan.at.elapsed() < SCAN_INTERVAL
+            && identity.is_some_and(|identity| identity.is_same_server(&scan.identity))
+    }
+
+    fn identity_at(&self, key: &LockKey) -> Option<Identity> {
+        self.server_of(key)?.identity()
+    }
+
+    /// Updates the `due` markers, unless the server is not available.
+    async fn update_all(&self, due: &[&MarkerActivity], at: MarkerUse<'_>, is_held: bool) {
         // The first updates show whether the server is there, whether it is a new one, and whether
         // it accepts several markers in one request.
         let mut count = 1;
-        let mut waiting = &due[..];
+        let mut waiting = due;
         while !waiting.is_empty() {
             let some = waiting.split_off(..count.min(waiting.len()));
             count = count.saturating_mul(4).min(MAX_MARKERS);
@@ -83,7 +121,7 @@ impl Deployment {
         let mut due = Vec::new();
         for marker in markers {
             let id @ (_, slot) = self.marker_of(&marker.key);
-            let identity = || self.server_of(&marker.key)?.identity();
+            let identity = || self.identity_at(&marker.key);
             let evidence = match identities.entry(slot).or_insert_with(identity) {
                 Some(identity) => Evidence::Identity(identity),
                 None if is_held => Evidence::Nothing,

@@ -1,10 +1,10 @@
 //! What a holder does for the recovery pause: it reports to a new server, and reclaims its entry.
 
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use lock_core::backend::kit::{MarkerActivity, Sighting, WatchedServer};
+use lock_core::backend::kit::{MarkerActivity, Sighting, WatchedServer, lock};
 use lock_core::backend::{BackendError, LockKey, Ownership, ReclaimRequest};
 
 use super::Backend;
@@ -13,7 +13,7 @@ use crate::scripts;
 use crate::scripts::arguments::{limit_argument, milliseconds};
 use crate::topology::marker::MarkerUse;
 use crate::topology::memory::Recovery;
-use crate::topology::{Deployment, Request, Resend};
+use crate::topology::{Deployment, Request, Resend, Scan};
 
 /// Reports to one primary.
 struct Reporter {
@@ -21,6 +21,7 @@ struct Reporter {
     recovery: Recovery,
     /// In a cluster, the slot of the primary's markers.
     slot: Option<u16>,
+    last_scan: Mutex<Option<Scan>>,
 }
 
 #[async_trait]
@@ -31,9 +32,18 @@ impl WatchedServer for Reporter {
             ..MarkerUse::new(&self.recovery)
         };
         if let Some(deployment) = self.deployment.upgrade() {
-            deployment.report(markers, at, is_held).await;
+            let scan = deployment.report(markers, at, is_held).await;
+            *lock(&self.last_scan) = scan;
         }
         self.recovery.take_sighting()
+    }
+
+    fn is_up_to_date(&self) -> bool {
+        let Some(deployment) = self.deployment.upgrade() else {
+            return false;
+        };
+        let scan = lock(&self.last_scan);
+        !self.recovery.has_sighting() && scan.as_ref().is_some_and(|it| deployment.is_current(it))
     }
 }
 
@@ -57,6 +67,7 @@ impl Backend {
                 deployment: Arc::downgrade(&self.deployment),
                 recovery: self.recovery.clone(),
                 slot,
+                last_scan: Mutex::default(),
             };
             (Box::new(reporter) as _, self.recovery.pause)
         };

@@ -107,6 +107,8 @@ async fn the_locks_of_thousands_of_prefixes_survive_with_few_reports() {
     };
     let guards = stream::iter(0..count).map(acquire).buffer_unordered(1000);
     let guards: Vec<_> = guards.collect().await;
+    // The watcher has then found nothing to report, and looks only at the server.
+    sleep(2 * SECOND).await;
     server.restart_empty();
     let are_back = async || server.cli(&["DBSIZE"]) == Reply::Integer(3 * count);
     eventually("each lock, counter and marker", are_back).await;

@@ -33,6 +33,11 @@ pub trait WatchedServer: Send + Sync + 'static {
     ///
     /// While a lock `is_held`, the store needs a connection that the application cannot block.
     async fn report(&self, markers: &[MarkerActivity], is_held: bool) -> Sighting;
+
+    /// Whether the store knows that no report is due. That saves a pass over thousands of markers.
+    fn is_up_to_date(&self) -> bool {
+        false
+    }
 }
 
 /// Whether a store has seen a server with another identity, since it last said so.
@@ -142,6 +147,9 @@ async fn watch(
 ) {
     loop {
         timer::sleep(RecoveryPause::REPORT_INTERVAL).await;
+        if watched.is_up_to_date() {
+            continue;
+        }
         let is_held = holders(state).iter().any(Holders::hold_any);
         let markers = state
             .upgrade()
