@@ -5,6 +5,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[cfg(feature = "calendar")]
 use crate::types::error::BackendError;
 use crate::types::fencing::FencingToken;
 use crate::types::quoted::Quoted;
@@ -54,6 +55,7 @@ enum Stranger {
 )]
 pub(crate) struct DisputedNotes(pub(crate) Vec<Holder>);
 
+#[cfg(feature = "calendar")]
 impl DisputedNotes {
     /// The notes in `error`, if it has any. They travel as its source, because a quorum is an
     /// ordinary backend, whose reads return one holder or an error.
