@@ -7,8 +7,8 @@ use crate::common::TABLE;
 use crate::operator::Operator;
 
 /// Asserts the exit code, and the topic and verdict of each finding. Returns the text for people.
-/// These servers do not wait for the disk: `set_ups.rs` tests that warning. `recovery_pause.rs` tests
-/// the finding about the pause.
+/// These servers do not wait for the disk: `set_ups.rs` tests that warning. `recovery_pause.rs`
+/// tests the finding about the pause.
 #[track_caller]
 fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> String {
     let printed = operator.sees(&format!("check --json {options}"), code, &[]);
