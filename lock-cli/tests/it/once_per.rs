@@ -228,6 +228,8 @@ fn a_length_is_one_period_however_it_is_written() {
 fn a_start_just_before_the_next_period_is_reported_even_to_cron() {
     let (stage, start) = (Stage::new(), fencelock::Moment::now());
     let options = format!("--once-per day --busy-code 0 {}", zone_with_midnight_in(5));
+    // The wait of a new server would use up most of the time until midnight.
+    let options = format!("{options} --url {}?recovery_pause=0", stage.server.url());
     let [_, (code, said)] = [(); 2].map(|()| told(stage.run(&options, "true")));
     if code != 0 || !said.contains("may be skipped") {
         lock_testkit::stall::fail_unless_stalled(start.elapsed(), 4 * crate::common::SECOND, said);

@@ -113,6 +113,25 @@ fn status_list_and_watch_show_the_pause_and_write_nothing() {
 }
 
 #[test]
+fn status_shows_the_pause_of_a_quorum_if_no_majority_grants_locks() {
+    let stages = [
+        restarted("1h").0,
+        restarted("1h").0,
+        Stage::new(),
+        Stage::new(),
+    ];
+    for (members, is_paused) in [(&stages[..3], true), (&stages[1..], false)] {
+        let urls = members
+            .iter()
+            .map(|stage| stage.server.url() + "?recovery_pause=1h");
+        let mut status = stages[0].tool(["status", "--key", "k"]);
+        status.env("LOCK_URL", Vec::from_iter(urls).join(" "));
+        let text = crate::common::printed(status);
+        assert_eq!(text.contains("recovery pause"), is_paused, "{text}");
+    }
+}
+
+#[test]
 fn an_ambiguous_length_is_rejected() {
     let stage = Stage::new();
     for length in ["2M", "1%2030m", "30"] {

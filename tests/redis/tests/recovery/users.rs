@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use lock_core::{Per, Period, Quorum};
+use lock_core::{ForceRelease as _, Per, Period, Quorum};
 use lock_testkit::server::Program;
 use tracing::Level;
 
@@ -86,4 +86,32 @@ async fn native_commands_get_locks_and_one_warning() {
         1,
         "{log}"
     );
+}
+
+#[tokio::test]
+async fn the_advice_for_a_client_of_the_application_names_no_url() {
+    let mut server = RedisServer::start();
+    let backend = external(&server.url());
+    is_granted_soon(&backend, &prefixed("k")).await;
+    server.restart_empty();
+    is_paused(&backend, &prefixed("k")).await;
+    let error = attempt(&backend, &prefixed("k"), &owner()).await;
+    let advice = error.unwrap_err().advice().unwrap().to_owned();
+    assert!(advice.contains("`with_recovery_pause`") && !advice.contains("URL"));
+}
+
+#[tokio::test]
+async fn an_operator_sees_the_pause_of_one_node_only_for_its_locks() {
+    let mut cluster = RedisCluster::start();
+    let [lost, other] = [0, 1].map(|node| names_on(&cluster, node).next().unwrap());
+    let holder = Locks::new(pausing(Backend::cluster(cluster.urls()))).with_options(lasting());
+    let _guard = holder.lock(&lost).acquire().await.unwrap();
+    cluster.nodes[0].restart_empty();
+    cluster.wait_until_up();
+    let operator = pausing(Backend::cluster(cluster.urls()));
+    let has_pause =
+        async |name: Option<&str>| matches!(operator.pause_left("", name).await, Ok(Some(_)));
+    eventually("the holder's report", async || has_pause(Some(&lost)).await).await;
+    assert!(has_pause(None).await);
+    assert_eq!(operator.pause_left("", Some(&other)).await.unwrap(), None);
 }
