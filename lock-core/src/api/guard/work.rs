@@ -99,7 +99,7 @@ impl LockGuard {
         Ok(())
     }
 
-    /// Takes the count of [`begin_work`](Self::begin_work), for a step that outlasts the guard.
+    /// Takes the count of [`begin_work`](Self::begin_work), for a step that outlives the guard.
     pub(crate) fn take_work(&mut self) -> Option<Work> {
         self.work.take()
     }
