@@ -299,7 +299,8 @@ async fn a_cluster_over_resp2_has_no_wakeups() {
 async fn the_documented_rights_are_needed_and_sufficient_on_a_cluster() {
     let cluster = RedisCluster::start();
     let urls = cluster.nodes.iter().map(|node| node.url_for("locks", "pw"));
-    let (rights, builder) = (LEAST_RIGHTS_OF_A_CLUSTER, unpaused(Backend::cluster(urls)));
+    let rights = LEAST_RIGHTS_OF_A_CLUSTER;
+    let builder = unpaused(Backend::cluster(urls));
     exactly_these_rights_are_needed(rights, &cluster.nodes, builder).await;
 }
 
