@@ -83,23 +83,8 @@ impl Connect for Server {
     type Connection = Pool;
 
     async fn connect(&self) -> Result<Pool, BackendError> {
-        let (wire, (requests, receiver)) = (self.0.open().await?, mpsc::unbounded_channel());
-        let queue = Arc::new(Queue {
-            requests: Mutex::new(receiver),
-            load: AtomicUsize::new(0),
-            replies: AtomicUsize::new(0),
-            latency: AtomicU64::new(0),
-            alive: watch::Sender::new(()),
-        });
-        let pool = Pool {
-            server_id: wire.server_id,
-            is_outdated: Arc::default(),
-            requests,
-            queue: Arc::downgrade(&queue),
-            further: Arc::new(Semaphore::new(EXTRA_CONNECTIONS)),
-            runtime: Handle::current(),
-            alive: queue.alive.subscribe(),
-        };
+        let wire = self.0.open().await?;
+        let (pool, queue) = Pool::new(wire.server_id);
         pool.runtime.spawn(boxed(queue.serve(wire, Duration::MAX)));
         Ok(pool)
     }
@@ -141,7 +126,7 @@ impl Server {
 }
 
 pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result<Reply, Failure> {
-    let (pool, (caller, reply)) = (server.get().await?, oneshot::channel());
+    let pool = server.get().await?;
     server.connector().switch_to(&pool);
     let sent = Moment::now();
     let mut watch = SilenceWatch {
@@ -159,8 +144,7 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
     if load >= Some(pool.queue.strong_count()) && !login.is_denied.load(Ordering::Relaxed) {
         pool.grow(Arc::clone(login));
     }
-    // A request that no connection takes is dropped with its sender.
-    let _ = pool.requests.send((text, caller));
+    let reply = pool.enqueue(text);
     let not_sent = |_| Err(BackendError::transient("the connection was closed").into());
     let reply = pending
         .unless_replaced(reply)
@@ -181,6 +165,39 @@ pub(crate) async fn query(server: &Reconnecting<Server>, text: String) -> Result
 }
 
 impl Pool {
+    /// Also returns the queue, which the pool's connections own.
+    fn new(server_id: Option<u32>) -> (Self, Arc<Queue>) {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        let queue = Arc::new(Queue {
+            requests: Mutex::new(receiver),
+            load: AtomicUsize::new(0),
+            replies: AtomicUsize::new(0),
+            latency: AtomicU64::new(0),
+            alive: watch::Sender::new(()),
+        });
+        let pool = Self {
+            server_id,
+            is_outdated: Arc::default(),
+            requests,
+            queue: Arc::downgrade(&queue),
+            further: Arc::new(Semaphore::new(EXTRA_CONNECTIONS)),
+            runtime: Handle::current(),
+            alive: queue.alive.subscribe(),
+        };
+        (pool, queue)
+    }
+
+    /// Queues a statement. If no connection takes it, the returned channel closes.
+    fn enqueue(&self, text: String) -> oneshot::Receiver<Result<Reply, Failure>> {
+        let (caller, reply) = oneshot::channel();
+        // Keep the queue alive during the send. A channel does not drop a message that is added
+        // while another thread drops its receiver, so the caller would wait forever.
+        if let Some(_queue) = self.queue.upgrade() {
+            let _ = self.requests.send((text, caller));
+        }
+        reply
+    }
+
     /// Resolves when the last connection has closed.
     pub(crate) fn ended(&self) -> impl Future<Output = ()> + use<> {
         let mut alive = self.alive.clone();
@@ -256,6 +273,32 @@ impl Queue {
                 return drop(caller.send(reply));
             }
             let _ = caller.send(reply);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::assert_matches;
+    use std::thread;
+
+    use tokio::sync::oneshot::error::TryRecvError;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_statement_fails_if_the_last_connection_closes_while_it_is_queued() {
+        // Only a few rounds hit the race.
+        for _ in 0..5000 {
+            let (pool, queue) = Pool::new(None);
+            let replies = thread::scope(|scope| {
+                scope.spawn(|| drop(queue));
+                let while_open = (0..1000).take_while(|_| !pool.requests.is_closed());
+                Vec::from_iter(while_open.map(|_| pool.enqueue(String::new())))
+            });
+            for mut reply in replies {
+                assert_matches!(reply.try_recv().err(), Some(TryRecvError::Closed));
+            }
         }
     }
 }
