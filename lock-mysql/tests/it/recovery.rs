@@ -14,6 +14,7 @@ use lock_mysql::MysqlBackend;
 use lock_testkit::eventually;
 use lock_testkit::server::MysqlServer;
 use lock_testkit::tcp_proxy::TcpProxy;
+use tokio::time::timeout;
 
 use crate::failover::replicating;
 use crate::support::*;
@@ -165,6 +166,31 @@ async fn a_connection_to_the_old_primary_does_not_vouch_for_the_new_one() {
     for key in granted {
         assert!(on_old_primary.lines().any(|name| name == key.as_str()));
     }
+}
+
+/// The attempt passes the inspection of the old primary, and would write to the new one.
+#[tokio::test]
+async fn an_attempt_fails_if_the_server_changes_before_its_grant() {
+    let pair = Pair::start().await;
+    pair.stop_replication().await;
+    let backend = pair.client(HOUR);
+    assert_eq!(wait_of(&backend).await, Duration::ZERO);
+    let key = LockKey::new("other").unwrap();
+    let owner = Owner::fresh(None).unwrap();
+    pair.primary.set_paused(true);
+    let mut attempt = backend.try_acquire(AcquireRequest::new(&key, &owner, HOUR));
+    assert!((&mut attempt).now_or_never().is_none());
+    pair.redirect();
+    // A second statement opens a further connection, which finds the new primary.
+    eventually("the client uses the new primary", async || {
+        let pause = timeout(SECOND / 4, backend.pause_left("", None)).await;
+        matches!(pause, Ok(Ok(Some(_))))
+    })
+    .await;
+    pair.primary.set_paused(false);
+    let error = attempt.await.unwrap_err();
+    assert!(error.may_have_been_applied(), "{error}");
+    assert!(error.to_string().contains("another server"), "{error}");
 }
 
 #[tokio::test]
