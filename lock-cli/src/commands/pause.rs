@@ -7,11 +7,9 @@ use std::time::{Duration, UNIX_EPOCH};
 use fencelock::Store;
 use serde_json::Value;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
 use crate::commands::report::{date, milliseconds};
 use crate::duration::for_people;
-use crate::store::FIRST_ATTEMPT;
 
 /// The rest of a pause. `Display` prints its end.
 #[derive(Clone, Copy)]
@@ -21,17 +19,14 @@ impl Pause {
     /// Returns the pause of the lock `name`, or without a name that of any lock under `prefix`. A
     /// quorum pauses until a majority of its servers grants locks.
     ///
-    /// The caller has read the locks already. So a server that fails or is slow counts as one
-    /// without a pause, and does not fail the command.
+    /// The caller has read the locks already. So a server that fails counts as one without a
+    /// pause, and does not fail the command.
     pub(crate) async fn read(store: &Store, prefix: &str, name: Option<&str>) -> Option<Self> {
         let mut requests = JoinSet::new();
         for member in store.members() {
             let prefix = prefix.to_owned();
             let name = name.map(str::to_owned);
-            requests.spawn(async move {
-                let left = timeout(FIRST_ATTEMPT, member.pause_left(&prefix, name.as_deref()));
-                left.await.ok()?.ok()?
-            });
+            requests.spawn(async move { member.pause_left(&prefix, name.as_deref()).await.ok()? });
         }
         let majority = (requests.len() / 2).saturating_add(1);
         let mut pauses = Vec::new();

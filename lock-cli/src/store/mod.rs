@@ -22,7 +22,7 @@ const MAX_ATTEMPTS: usize = 3;
 const HEDGE_AFTER: Duration = Duration::from_secs(3);
 
 /// How long [`Connecting::NowOrLater`] tries to connect before it falls back to connecting lazily.
-pub(crate) const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
+const FIRST_ATTEMPT: Duration = Duration::from_secs(1);
 
 /// A store, and the locks in it.
 pub(crate) struct Store {

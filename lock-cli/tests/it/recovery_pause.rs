@@ -113,6 +113,16 @@ fn status_list_and_watch_show_the_pause_and_write_nothing() {
 }
 
 #[test]
+fn status_shows_the_pause_of_a_slow_server() {
+    let (stage, _) = restarted("1h");
+    let proxy = TcpProxy::start(stage.server.port());
+    proxy.set_delay(SECOND * 6 / 10);
+    let url = format!("redis://127.0.0.1:{}?recovery_pause=1h", proxy.port());
+    let text = crate::common::printed(stage.tool(["status", "--key", "k", "--url", &url]));
+    assert!(text.contains("recovery pause until"), "{text}");
+}
+
+#[test]
 fn status_shows_the_pause_of_a_quorum_if_no_majority_grants_locks() {
     let stages = [
         restarted("1h").0,
