@@ -7,8 +7,7 @@ use crate::common::TABLE;
 use crate::operator::Operator;
 
 /// Asserts the exit code, and the topic and verdict of each finding. Returns the text for people.
-/// These servers do not wait for the disk: `set_ups.rs` tests that warning. `recovery_pause.rs`
-/// tests the finding about the pause.
+/// These servers do not wait for the disk: `set_ups.rs` tests that warning.
 #[track_caller]
 fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> String {
     let printed = operator.sees(&format!("check --json {options}"), code, &[]);
@@ -21,7 +20,7 @@ fn checked(operator: &Operator, options: &str, code: i32, expected: &str) -> Str
     let findings = printed.lines().filter(|line| line.starts_with('{'));
     let findings: Vec<_> = findings
         .map(describe)
-        .filter(|it| it != "durability:warning" && !it.starts_with("recovery"))
+        .filter(|it| it != "durability:warning")
         .collect();
     assert_eq!(findings.join(" "), expected, "{printed}");
     operator.sees(&format!("check {options}"), code, &[])
@@ -33,11 +32,21 @@ fn redis_is_checked_for_eviction_and_for_writes() {
     for client in [""].into_iter().chain(fred) {
         let mut operator = Operator::on(|stage| format!("{client}{}", stage.server.url()));
         let set = |name, value| operator.stage.server.cli(&["CONFIG", "SET", name, value]);
-        checked(&operator, "", 0, "connection tls rights eviction lock");
+        checked(
+            &operator,
+            "",
+            0,
+            "connection tls rights eviction recovery lock",
+        );
         operator.sees("list --table", 0, &["no held lock was found"]);
         set("maxmemory-policy", "allkeys-lru");
         set("maxmemory", "1gb");
-        let text = checked(&operator, "", 69, "connection tls rights eviction:failed");
+        let text = checked(
+            &operator,
+            "",
+            69,
+            "connection tls rights eviction:failed recovery",
+        );
         for part in ["allkeys-lru", "noeviction", "allow_eviction=true"] {
             assert!(text.contains(part), "{text}");
         }
@@ -46,7 +55,7 @@ fn redis_is_checked_for_eviction_and_for_writes() {
             &operator,
             &allowing,
             0,
-            "connection tls rights eviction:warning lock",
+            "connection tls rights eviction:warning recovery lock",
         );
         set("maxmemory", "0");
         set("min-replicas-to-write", "1");
@@ -54,7 +63,7 @@ fn redis_is_checked_for_eviction_and_for_writes() {
             &operator,
             "",
             69,
-            "connection tls rights:unknown eviction lock:failed",
+            "connection tls rights:unknown eviction recovery:unknown lock:failed",
         );
         operator.stage.server.stop();
         let text = checked(&operator, "", 69, "connection:failed");
@@ -92,7 +101,7 @@ fn a_writable_replica_fails_the_check() {
         &operator,
         "",
         69,
-        "connection tls rights:unknown eviction lock:failed",
+        "connection tls rights:unknown eviction recovery:unknown lock:failed",
     );
     assert!(text.contains("is a replica"), "{text}");
 }
@@ -106,23 +115,28 @@ fn missing_rights_on_redis_are_named() {
     let all = format!("{queue} +zcount +zrange +pexpireat");
     operator.url = operator.stage.server.url_for("app", "s3cret");
     for (rights, code, verdicts, part) in [
-        (&*all, 0, "rights eviction:unknown lock", "+info"),
+        (
+            &*all,
+            0,
+            "rights eviction:unknown recovery:unknown lock",
+            "+info",
+        ),
         (
             &queue,
             0,
-            "rights:warning eviction:unknown lock",
+            "rights:warning eviction:unknown recovery:unknown lock",
             "+pexpireat",
         ),
         (
             least,
             0,
-            "rights:warning eviction:unknown lock",
+            "rights:warning eviction:unknown recovery:unknown lock",
             "FIFO order",
         ),
         (
             &least.replace("+del ", ""),
             69,
-            "rights:failed eviction:unknown",
+            "rights:failed eviction:unknown recovery:unknown",
             "DEL",
         ),
     ] {
@@ -150,7 +164,7 @@ fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
         &operator,
         "",
         0,
-        "connection tls table migration:warning rights lock",
+        "connection tls table migration:warning rights recovery lock",
     );
     assert!(text.contains("`fencelock init`"), "{text}");
     operator.sees("init", 0, &[]);
@@ -158,7 +172,7 @@ fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
         &operator,
         "",
         0,
-        "connection tls table migration rights lock",
+        "connection tls table migration rights recovery lock",
     );
 
     operator.sql("CREATE USER app; GRANT SELECT ON fencelock TO app");
@@ -171,7 +185,7 @@ fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
         &operator,
         "",
         69,
-        "connection tls table migration rights:failed",
+        "connection tls table migration rights:failed recovery:unknown",
     );
     assert!(
         text.contains("GRANT INSERT, UPDATE, DELETE ON fencelock TO app"),
@@ -184,7 +198,7 @@ fn postgres_is_checked_for_its_table_its_migration_and_the_rights() {
         &operator,
         "",
         0,
-        "connection tls table migration rights:warning lock",
+        "connection tls table migration rights:warning recovery lock",
     );
     operator.url += "?sslmode=require";
     checked(&operator, "", 69, "tls:failed");
@@ -204,7 +218,7 @@ fn a_directory_is_checked() {
 fn each_server_of_a_quorum_is_checked() {
     let mut servers = [0, 1, 2].map(|_| RedisServer::start());
     let operator = Operator::on(|_| servers.each_ref().map(RedisServer::url).join(" "));
-    let fine = "connection tls rights eviction lock";
+    let fine = "connection tls rights eviction recovery lock";
     checked(&operator, "", 0, &format!("{fine} {fine} {fine} quorum"));
     servers[1].stop();
     let text = checked(

@@ -162,7 +162,9 @@ fn the_rights_of_released_users_are_enough() {
         let (code, said) = job();
         assert_eq!(code, 0, "{said}");
         // Exact keys do not include the marker of the recovery pause.
+        let is_warning = |line: &str| line.contains("the recovery pause does not cover");
         assert_eq!(said.lines().count(), usize::from(user == "exact"), "{said}");
+        assert!(said.lines().all(is_warning), "{said}");
         assert_eq!(job().0, 75);
     }
 }
