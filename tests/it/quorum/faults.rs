@@ -130,6 +130,12 @@ async fn a_slow_server_does_not_slow_down_an_acquisition() {
     /// Much longer than the other servers need on a busy machine.
     const LATENCY: Duration = Duration::from_secs(15);
     let members = start().await;
+    // New servers end their wait for reports at different times. While only two of the others have
+    // done so, the slow one would decide.
+    let waits = members.iter().map(|member| async {
+        works(&locks(&member.server).await.lock("first")).await;
+    });
+    futures_util::future::join_all(waits).await;
     members[0].proxy.set_latency(LATENCY);
     let lock = locks_on(&members).lock("k");
     for _ in 0..3 {
