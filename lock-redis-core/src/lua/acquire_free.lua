@@ -18,7 +18,7 @@ if is_fast_path then
   if not first_waiter or first_waiter == waiter then
     -- A caller without a place is behind all waiters, so its queue must be empty.
     local set_reply, token =
-      take_free(lock, counter_key, not has_place and queue, owner, ttl, counter_ttl)
+      take_free(lock, counter_key, not has_place and queue, owner, 'PX', ttl, counter_ttl)
     local has_entry = set_reply and set_reply.ok
     if has_entry and first_waiter then redis.pcall('ZREM', queue, waiter, '!' .. waiter) end
     if token then return 'granted ' .. token end

@@ -68,7 +68,7 @@ scripts! {
     /// wait queues.
     ///
     /// ARGV: ttl (ms), how long the counters are kept (ms), owner of each lock.
-    ACQUIRE_MANY: "no_queues", "take_free", "acquire_many";
+    ACQUIRE_MANY: "try_on_keys", "take_free", "acquire_many";
 
     /// KEYS: locks, at most [`MAX_RENEWALS`], then optionally their fencing counters.
     ///
@@ -77,7 +77,7 @@ scripts! {
     RENEW: "constants", "prelude", "renew";
 
     /// At most [`MAX_TOGETHER`] locks. KEYS and ARGV: see `lua/release_arguments.lua`.
-    RELEASE: "constants", "release_arguments", "no_queues", "release_many", "release_held",
+    RELEASE: "constants", "release_arguments", "try_on_keys", "release_many", "release_held",
     "keep_queue", "queue", "parked", "serve", "prelude", "holders", "release";
 
     /// KEYS and ARGV: see `lua/reclaim.lua`.

@@ -122,6 +122,29 @@ async fn a_batch_looks_for_waiters_once_if_the_user_has_the_right() {
 }
 
 #[tokio::test]
+async fn a_batch_reads_its_owners_once_if_the_user_has_the_permission() {
+    let server = RedisServer::start();
+    let keys: Vec<_> = (0..11).map(|n| prefixed(&n.to_string())).collect();
+    let checks_permissions = ["EVAL", "return redis.acl_check_cmd and 1 or 0", "0"];
+    // The first lock goes alone.
+    let fewer = match server.cli(&checks_permissions).integer() {
+        1 => 1,
+        _ => 11,
+    };
+    for (permission, expected) in [("-mget", 11), ("+mget", fewer)] {
+        let rules = format!("{LEAST_RIGHTS} {RIGHTS_FOR_THE_QUEUE} +exists {permission}");
+        server.add_user("locks", "pw", &rules);
+        let backend = used(&server.url_for("locks", "pw"), "lock:").await;
+        let mine = owner();
+        take_all(&backend, &keys, &mine).await;
+        server.cli(&["CONFIG", "RESETSTAT"]);
+        release_all(&backend, &keys, &mine).await;
+        assert_eq!(calls(&server, "getrange"), expected, "{permission}");
+        assert!(entries(&server).is_empty() && refusals(&server).is_empty());
+    }
+}
+
+#[tokio::test]
 async fn a_batch_leaves_a_lock_to_its_waiter() {
     let server = RedisServer::start();
     let backend = used(&server.url(), "").await;
