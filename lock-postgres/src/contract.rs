@@ -77,6 +77,7 @@ impl LockBackend for PostgresBackend {
             .with_recovery_pause(self.store.database.recovery.setting.capability())
             .with_merged_renewals(true)
             .with_batched_reads(true)
+            .with_long_grants(true)
             .with_wakeups(self.listener.is_some())
             .with_order(self.listener.is_some())
             .with_unqueued_waiters(true)

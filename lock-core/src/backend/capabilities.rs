@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::policy::MAX_TTL;
+
 /// The capabilities of a store. lock-core uses only those that are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -22,6 +24,10 @@ pub struct Capabilities {
     /// [`LockBackend::renew`](super::LockBackend::renew) accepts any ttl, longer or shorter than
     /// that of the grant.
     pub any_ttl: bool,
+    /// An attempt may ask for more than [`MAX_TTL`](crate::MAX_TTL). A scheduled job then writes
+    /// its result and its history without a renewal.
+    /// `expiry::the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused`
+    pub long_grants: bool,
     /// Entries survive a restart of the store.
     pub survives_restart: bool,
     /// The client library may silently resend any request, so an old copy may arrive late. Without
@@ -97,6 +103,7 @@ impl Capabilities {
             order: false,
             hand_over: false,
             any_ttl: false,
+            long_grants: false,
             survives_restart: false,
             resends: false,
             any_runtime: false,
@@ -147,6 +154,13 @@ impl Capabilities {
     #[must_use]
     pub const fn with_any_ttl(mut self, any_ttl: bool) -> Self {
         self.any_ttl = any_ttl;
+        self
+    }
+
+    /// Declares whether an attempt may ask for more than [`MAX_TTL`](crate::MAX_TTL).
+    #[must_use]
+    pub const fn with_long_grants(mut self, long_grants: bool) -> Self {
+        self.long_grants = long_grants;
         self
     }
 
@@ -253,5 +267,15 @@ impl Capabilities {
     pub const fn with_reclaim(mut self, reclaim: bool) -> Self {
         self.reclaim = reclaim;
         self
+    }
+
+    /// The ttl of an attempt for an entry that must last for `lifetime`. If it is shorter, a
+    /// renewal must follow.
+    pub(crate) fn first_ttl(&self, lifetime: Duration) -> Duration {
+        if self.long_grants {
+            lifetime
+        } else {
+            lifetime.min(MAX_TTL)
+        }
     }
 }

@@ -249,7 +249,9 @@ pub async fn a_guard_that_is_left_to_expire_ends_with_its_ttl<F: Fixture>(fixtur
     assert!(renewals <= 1, "renewed {renewals} times");
 }
 
-/// The longest allowed ttl works. A ttl out of bounds is rejected before anything is sent.
+/// The longest allowed ttl works. A ttl out of bounds is rejected before anything is sent. A store
+/// with [`Capabilities::long_grants`](field@lock_core::Capabilities::long_grants) also grants an
+/// entry for months.
 pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture>(fixture: F) {
     let (client, locks) = watched_locks(&fixture).await;
     let (oracle, key) = (fixture.client().await, key(&fixture, "k"));
@@ -274,6 +276,12 @@ pub async fn the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused<F: Fixture
     let guard = hold(&lock.with_ttl(MAX_TTL)).await;
     assert_lasts(&fixture, &oracle, &key, MAX_TTL, asked).await;
     assert_outlives(&fixture, &oracle, &guard).await;
+    if oracle.capabilities().long_grants {
+        let note = super::key(&fixture, "note");
+        let asked = Moment::now();
+        take(&fixture, &oracle, &note, &owner(), 100 * MAX_TTL).await;
+        assert_lasts(&fixture, &oracle, &note, 100 * MAX_TTL, asked).await;
+    }
 }
 
 /// Locks with the shortest ttls expire and leave nothing behind, and their renewals have delays

@@ -2,7 +2,8 @@
 
 use std::time::SystemTime;
 
-use fencelock::{JobState, Per, Period};
+use fencelock::{JobState, Per, Period, PostgresBackend};
+use lock_testkit::server::PostgresServer;
 
 use super::{STORES, Servers, Store};
 use crate::support::*;
@@ -26,6 +27,37 @@ async fn one_of_several_machines_runs_the_job_of_a_month() {
         );
         assert!(runs[0].is_of(&month));
     }
+}
+
+/// The writes are the lock, the `running` marker, the note, and the records of the start and of the
+/// success.
+#[tokio::test]
+async fn a_run_on_postgres_has_five_durable_writes_and_its_entries_last() {
+    let server = PostgresServer::start();
+    let backend = PostgresBackend::connect(server.url()).await.unwrap();
+    backend.create_table().await.unwrap();
+    server.sql(
+        "CREATE TABLE writes (key text, setting text);
+        CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+          INSERT INTO writes
+            VALUES (convert_from(NEW.key, 'UTF8'), current_setting('synchronous_commit'));
+          RETURN NULL;
+        END $$;
+        CREATE CONSTRAINT TRIGGER record AFTER INSERT OR UPDATE ON fencelock
+          INITIALLY DEFERRED FOR EACH ROW EXECUTE FUNCTION record()",
+    );
+    let locks = Locks::new(backend).with_options(lasting());
+    let job = locks.lock("job").once_per(Per::Month);
+    let ran = job.with(async |_| Ok::<_, LockError>(())).await;
+    assert_eq!(ran.unwrap(), Some(()));
+    let lasting = "SELECT count(*) FROM fencelock \
+        WHERE owner IS NOT NULL AND ends > now() + '27 days'";
+    eventually("the note and both records", async || {
+        server.sql(lasting) == "3"
+    })
+    .await;
+    let durable = "SELECT count(*) FROM writes WHERE key LIKE '%job%' AND setting <> 'off'";
+    assert_eq!(server.sql(durable), "5");
 }
 
 #[tokio::test]

@@ -24,7 +24,7 @@ use crate::engine::client::{Budget, InFlightCall, MAX_REJECTION_TIME};
 use crate::engine::lease::Lease;
 use crate::jobs::calendar::period::{Period, wall_clock};
 use crate::jobs::notes::{JobRun, JobState, RUNNING, USED_UP};
-use crate::policy::{MAX_TTL, ResolvedOptions};
+use crate::policy::ResolvedOptions;
 use crate::runtime::clock::Moment;
 use crate::runtime::duration::divide;
 use crate::runtime::spawner::{EndDelay, Job};
@@ -334,18 +334,17 @@ impl Writer {
             let released = store.release(&key, &old, self.budget()?).await;
             released.into_result(job)?;
         }
-        // An attempt creates the entry for at most a day, and a renewal extends it to the
-        // retention.
-        let request = AcquireRequest::new(&key, &owner, MAX_TTL).with_from(old.as_ref());
+        let ttl = store.capabilities.first_ttl(self.retention);
+        let request = AcquireRequest::new(&key, &owner, ttl).with_from(old.as_ref());
         let answer = store.acquire(request, self.budget()?).await;
         if let Attempt::Busy(_) = answer.into_result(job)? {
             return Ok(false);
         }
-        let request = RenewRequest::new(&key, &owner, self.retention, Renew::Exactly);
-        store
-            .renew_one(request, self.budget()?)
-            .await
-            .into_result(job)?;
+        if ttl < self.retention {
+            let request = RenewRequest::new(&key, &owner, self.retention, Renew::Exactly);
+            let renewal = store.renew_one(request, self.budget()?);
+            renewal.await.into_result(job)?;
+        }
         Ok(true)
     }
 

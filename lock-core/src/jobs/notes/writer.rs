@@ -1,8 +1,8 @@
 //! Writes a *note*, the entry that records the state of a job's run. A note has no lease, so a
 //! shutdown neither rejects nor releases it.
 //!
-//! An attempt creates the entry, for at most a day. A renewal extends it to its full lifetime, and
-//! also shows whether an attempt without a response was applied.
+//! An attempt creates the entry. If that lasts only for a day, a renewal extends it to its full
+//! lifetime. A renewal also shows whether an attempt without a response was applied.
 //!
 //! A run can lose its lock without noticing. That run and its successor then choose the same key,
 //! and the later of their successes finds the key occupied. It accepts a note of its own period,
@@ -143,7 +143,7 @@ impl NoteWriter {
             if self.state == JobState::Started && self.note.at_most == 1 {
                 context.store.workload.taken_back_notes.add(key, &owner);
             }
-            let end = Moment::now().after(self.period.time_to_remember().min(MAX_TTL));
+            let end = Moment::now().after(self.first_ttl(self.period.time_to_remember()));
             drop(CleanupGuard::for_attempt(
                 &context.store,
                 schedule.releases(),
@@ -192,14 +192,24 @@ impl NoteWriter {
         if time < MIN_TTL || self.renew(time).await? {
             return Ok(());
         }
-        self.create(time.min(MAX_TTL)).await?;
+        let ttl = self.first_ttl(time);
+        self.create(ttl).await?;
         // Without a grant, another run has written the note, and that run extends it.
-        if !self.is_granted || time <= MAX_TTL || self.renew(time).await? {
+        if !self.is_granted || ttl == time || self.renew(time).await? {
             return Ok(());
         }
         Err(self.failed(BackendError::transient(
             "the store has lost the entry that records the job's run",
         )))
+    }
+
+    /// The note of a start blocks a run, and may have to be taken back. So its attempt lasts for at
+    /// most a day, in case that fails.
+    fn first_ttl(&self, lifetime: Duration) -> Duration {
+        if self.state == JobState::Started {
+            return lifetime.min(MAX_TTL);
+        }
+        self.note.store().capabilities.first_ttl(lifetime)
     }
 
     async fn create(&mut self, ttl: Duration) -> Result<(), LockError> {

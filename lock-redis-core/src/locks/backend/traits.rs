@@ -54,6 +54,7 @@ impl LockBackend for Backend {
             .with_shared(self.has_clock())
             .with_counted(self.has_clock())
             .with_batched_reads(!self.is_native())
+            .with_long_grants(!self.is_native())
             .with_role(!self.is_native())
             .with_recovery_pause(self.recovery_pause())
             .with_reclaim(self.recovery_pause().is_some() && self.has_clock())
