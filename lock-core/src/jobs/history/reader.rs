@@ -15,7 +15,7 @@ use super::starts::JobStarts;
 use crate::api::lock::DistributedLock;
 use crate::engine::client::Budget;
 use crate::jobs::notes::starts::StoredStart;
-use crate::jobs::notes::{JobRun, JobState};
+use crate::jobs::notes::{JobRun, JobState, StoredRuns};
 use crate::policy::ResolvedOptions;
 use crate::types::error::LockError;
 use crate::types::holder::Holder;
@@ -173,7 +173,7 @@ pub(super) fn event_of(run: &JobRun) -> Option<JobEvent> {
 
 impl DistributedLock {
     /// The last success, the last failure, and the last start or skip of a job with
-    /// [`once_per`](Self::once_per). Takes at most five operation timeouts.
+    /// [`once_per`](Self::once_per). Takes at most four operation timeouts.
     ///
     /// A job writes its history in the background, so the end of a run can appear a few round trips
     /// after its call has returned. A [shutdown](crate::Locks::shutdown) waits for that.
@@ -208,7 +208,7 @@ impl DistributedLock {
         };
         // Read these before the lock, so that a run that starts in between does not look dead.
         let (mut records, starts) = try_join(read(), self.read_starts_if_any()).await?;
-        let (runs, holder) = try_join(self.job_runs(), self.status()).await?;
+        let StoredRuns { runs, holder } = self.read_runs().await?;
         // Read again, so that a run that finished since the first read does not look dead.
         if let Some(start) = records.open_start() {
             let again = read().await?;

@@ -10,7 +10,7 @@ pub(super) mod writer;
 use std::fmt;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, try_join};
 
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -111,6 +111,12 @@ impl JobRun {
     }
 }
 
+/// The runs that the notes of a job show, oldest first, and the holder of its lock.
+pub(crate) struct StoredRuns {
+    pub(crate) runs: Vec<JobRun>,
+    pub(crate) holder: Option<Holder>,
+}
+
 /// The result of searching keys for a period's note: the note exists, or a key is free for it, or
 /// neither.
 pub(crate) enum Found {
@@ -122,7 +128,7 @@ pub(crate) enum Found {
 impl DistributedLock {
     /// The runs of a job with [`once_per`](Self::once_per) that the store knows, oldest first: the
     /// one in progress, and the successes and first failures of this period and the one before.
-    /// Takes at most two operation timeouts.
+    /// Takes at most one operation timeout.
     ///
     /// # Errors
     ///
@@ -142,18 +148,23 @@ impl DistributedLock {
     /// # Ok(()) }
     /// ```
     pub async fn job_runs(&self) -> Result<Vec<JobRun>, LockError> {
-        let mut keys = [USED_UP, FAILED].concat();
-        // The `running` marker can outlive the lock by a ttl, so read it only if the lock is held.
-        keys.extend(self.status().await?.map(|_| RUNNING));
+        Ok(self.read_runs().await?.runs)
+    }
+
+    /// Reads the lock and the notes of its job concurrently.
+    pub(crate) async fn read_runs(&self) -> Result<StoredRuns, LockError> {
+        let mut keys = [USED_UP, FAILED, &[RUNNING]].concat();
         // If the key is too long for notes, no job can have run under it.
         keys.retain(|key| self.key.__helper(key).is_some());
-        let notes = self.read_notes(&keys).await?;
+        let (holder, notes) = try_join(self.status(), self.read_notes(&keys)).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
+        // The `running` marker can outlive the lock by a ttl.
+        runs.retain(|run| run.state != JobState::Running || holder.is_some());
         runs.sort_by_key(|run| {
             let rank = JobState::ALL.iter().position(|state| *state == run.state);
             (run.since.clone(), rank)
         });
-        Ok(runs)
+        Ok(StoredRuns { runs, holder })
     }
 
     /// See [`crate::__cli::note_as_kept`].
