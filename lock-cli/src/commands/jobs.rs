@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::commands::inspect::{MAX_LISTED, print_lines};
 use crate::commands::job::Job;
 use crate::commands::report::date;
-use crate::commands::table::{aligned, keys_of_majority};
+use crate::commands::table::{aligned, keys_of_majority, round_size};
 use crate::duration::for_people;
 use crate::exit;
 use crate::failure::Failure;
@@ -20,7 +20,7 @@ use crate::log::print_error;
 use crate::options::args::Jobs;
 use crate::store::{Connecting, local, open};
 
-/// How many jobs are read concurrently. Each takes about a dozen reads, which a store may batch.
+/// How many jobs are read concurrently, if each read is a request. A job takes about a dozen.
 const AT_ONCE: usize = 32;
 
 const HEADINGS: [&str; 9] = [
@@ -156,7 +156,7 @@ async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
 /// The rows of those `keys` that have a history, in their order.
 async fn read(store: &Store, keys: &[LockKey]) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
-    for keys in keys.chunks(AT_ONCE) {
+    for keys in keys.chunks(round_size(store, AT_ONCE)) {
         let read = |(index, key): (usize, &LockKey)| {
             let lock = lock_of(store, key);
             async move { (index, lock.job_history().await) }

@@ -16,8 +16,11 @@ use crate::duration::for_people;
 use crate::failure::Failure;
 use crate::log::print_error;
 
-/// How many locks are read concurrently.
+/// How many locks are read concurrently, if each read is a request.
 const AT_ONCE: usize = 64;
+
+/// How many locks or jobs are read concurrently from a store that batches its reads.
+const AT_ONCE_IN_BATCHES: usize = 512;
 
 /// How long a server of a quorum may take to list its locks.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -120,10 +123,19 @@ where
     Ok(keys.into_values().collect())
 }
 
+/// How many locks or jobs to read concurrently. `unbatched` applies if each read is a request.
+pub(super) fn round_size(store: &Store, unbatched: usize) -> usize {
+    if store.backend().capabilities().batched_reads {
+        AT_ONCE_IN_BATCHES
+    } else {
+        unbatched
+    }
+}
+
 /// The table of those `keys` that are still held.
 pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Failure> {
     let (mut locks, is_quorum) = (Vec::new(), store.members().len() > 1);
-    for keys in keys.chunks(AT_ONCE) {
+    for keys in keys.chunks(round_size(store, AT_ONCE)) {
         let read = |key: &LockKey| {
             let (store, key) = (store.clone(), key.clone());
             async move { (Report::read(&store, key.clone()).await, key) }

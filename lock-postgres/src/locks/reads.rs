@@ -91,7 +91,7 @@ async fn details_together(
     database: &Database,
     keys: &[LockKey],
 ) -> Result<Vec<LockDetails>, BackendError> {
-    let has_queues = database.read_layout().await? == Layout::Migrated;
+    let has_queues = database.current_layout().await? == Layout::Migrated;
     let mut locks = vec![LockDetails::new(Vec::new(), has_queues.then(Vec::new)); keys.len()];
     for row in run(database, &statement::DETAILS, keys).await? {
         let index = usize::try_from(row.unsigned(7)).unwrap_or(usize::MAX);
