@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use fencelock::Quorum;
-use lock_testkit::{Fixture, Gap};
+use futures_util::future::join_all;
+use lock_testkit::{Case, Fixture, Gap};
 
 use crate::support::fixture::{Deployed, Deployment};
 use crate::support::*;
@@ -44,6 +45,23 @@ impl<const ONE_DOWN: bool> Fixture for Three<ONE_DOWN> {
             servers.push(Deployed::start().await);
         }
         Self(servers)
+    }
+
+    async fn start_for(case: &Case) -> Self {
+        if case.needs.contains(&Gap::Restart) {
+            let members = (usize::from(ONE_DOWN)..3).map(|_| Deployed::start_for(case));
+            return Self(join_all(members).await);
+        }
+        let fixture = Self::start().await;
+        let names = [String::new()];
+        join_all(
+            fixture
+                .0
+                .iter()
+                .map(|member| member.wait_for_grants(&names)),
+        )
+        .await;
+        fixture
     }
 
     async fn client(&self) -> Quorum {
