@@ -32,7 +32,12 @@ impl LockBackend for PostgresBackend {
                 Some(true) => Queueing::Uses(listener.channel(), listener.presence()),
             },
         };
-        let attempt = self.store.attempt(&request, queueing).await?;
+        let on_position = |place, ahead| {
+            if let (Some(listener), WaitKind::Candidate) = (&self.listener, request.wait_kind) {
+                listener.note_standby(request.key, place, ahead);
+            }
+        };
+        let attempt = self.store.attempt(&request, queueing, &on_position).await?;
         if matches!(attempt, Attempt::Granted(_)) {
             self.store.database.note_use(request.key, request.ttl);
         }

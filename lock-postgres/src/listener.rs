@@ -6,8 +6,10 @@
 //! | `fencelock` | a key's hash | all subscribers. Only this message wakes those outside the queue, such as standbys |
 //! | `fencelock` | the hash, a space and 0 | nobody. The sender's next message for this key wakes only subscribers that are not in the queue |
 //!
-//! The server wakes every listening session for each release of any lock. So a process without
-//! waiters stops listening if messages keep arriving, and keeps the connection for its next waiter.
+//! The server wakes every listening session for each release of any lock. So a process that needs
+//! no wake-up stops listening if messages keep arriving, and keeps the connection. That is a
+//! process without waiters, or with only standbys that are far back in their queues. Such a standby
+//! learns from its attempts, once a second, when it has moved up.
 //!
 //! The session also holds a shared advisory lock, its *presence lock*. The server releases the
 //! presence lock when the process dies, because an idle session notices a closed connection
@@ -39,9 +41,13 @@ use crate::statement::{self, Layout, hash};
 /// connection is closed after one to two of these intervals without a waiter.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How many messages in a row a process without waiters ignores before it stops listening. Its own
+/// How many messages in a row a process that needs none ignores before it stops listening. Its own
 /// release sends two, and it may wait again right after that.
 const IGNORED_MESSAGES: u32 = 2;
+
+/// How many standbys at the front of a queue need wake-ups. The second one covers a first one that
+/// stops together with the leader.
+const LISTENING_STANDBYS: u64 = 2;
 
 /// The upper half of the number of each presence lock: "fenc" in ASCII. The lower half is the
 /// number of the listener's channel.
@@ -81,8 +87,14 @@ struct Waiters {
 
 struct Subscriber {
     place: Option<i64>,
+    /// Whether this is a standby that is far back in its queue.
+    is_far_back: AtomicBool,
     /// Keeps the task alive.
     _listener: Listener,
+}
+
+fn need_wakeups(subscribers: &Subscribers<Subscriber>) -> bool {
+    subscribers.any(|subscriber| !subscriber.is_far_back.load(Ordering::Relaxed))
 }
 
 /// Whether notifications are being received. `None` while connecting, and while listening is
@@ -136,6 +148,19 @@ impl Listener {
         is_present.then(|| self.0.presence_lock())
     }
 
+    /// Records how many waiters are `ahead` of the standby with `place`.
+    pub(crate) fn note_standby(&self, key: &LockKey, place: i64, ahead: u64) {
+        let is_far_back = ahead >= LISTENING_STANDBYS;
+        self.0.subscribers.for_key(&payload(key), |subscriber| {
+            if subscriber.place == Some(place) {
+                let was_far_back = subscriber.is_far_back.swap(is_far_back, Ordering::Relaxed);
+                if was_far_back && !is_far_back {
+                    self.0.demand_changed.notify_one();
+                }
+            }
+        });
+    }
+
     pub(crate) async fn subscribe(
         &self,
         key: &LockKey,
@@ -144,8 +169,11 @@ impl Listener {
         if self.0.is_pooled.load(Ordering::Relaxed) {
             return Err(pooled());
         }
-        let _listener = self.clone();
-        let subscriber = Subscriber { place, _listener };
+        let subscriber = Subscriber {
+            place,
+            is_far_back: AtomicBool::new(false),
+            _listener: self.clone(),
+        };
         // Registered first, so that no release is missed from here on.
         let subscription = self.0.subscribers.subscribe([payload(key)], subscriber);
         self.0.was_used.store(true, Ordering::Relaxed);
@@ -197,11 +225,11 @@ impl Waiters {
         is_idle
     }
 
-    /// Makes later subscribers wait for the next `LISTEN`, unless there is a subscriber now. Both
+    /// Makes later subscribers wait for the next `LISTEN`, unless one needs wake-ups now. Both
     /// happen in one step, so no subscriber relies on a `LISTEN` that is about to end.
     fn pause_if_idle(&self) -> bool {
         self.listening
-            .send_if_modified(|it| self.subscribers.is_empty() && it.take().is_some())
+            .send_if_modified(|it| !need_wakeups(&self.subscribers) && it.take().is_some())
     }
 
     fn report(&self, listening: Listening) {
@@ -327,13 +355,17 @@ impl Receiver {
             if !self.with_waiters(Waiters::pause_if_idle)? {
                 continue;
             }
+            let has_standbys = !self.subscribers.is_empty();
             connection.execute("UNLISTEN *").await.ok()?;
-            while self.subscribers.is_empty() {
+            while !need_wakeups(&self.subscribers) {
                 self.demand_changed.notified().await;
             }
             connection.execute(&self.listen).await.ok()?;
-            // No subscriber has missed a release, because none has been active during the pause.
             self.with_waiters(|waiters| waiters.listening.send_replace(Some(Ok(()))))?;
+            // Only standbys were active during the pause, and may have missed a release.
+            if has_standbys {
+                self.subscribers.wake_all();
+            }
         }
     }
 
@@ -349,10 +381,10 @@ impl Receiver {
         let mut aimed: Option<(i64, String)> = None;
         let (demand_changed, mut ignored) = (Arc::clone(&self.demand_changed), 0_u32);
         Box::new(move |sender, payload| {
-            ignored = if subscribers.is_empty() {
-                ignored.saturating_add(1)
-            } else {
+            ignored = if need_wakeups(&subscribers) {
                 0
+            } else {
+                ignored.saturating_add(1)
             };
             if ignored > IGNORED_MESSAGES {
                 demand_changed.notify_one();

@@ -38,8 +38,15 @@ pub(super) struct Try {
 #[derive(Clone)]
 pub(super) enum Outcome {
     Granted(FencingToken),
-    /// The holder, the server's time in microseconds, and the delay until the next attempt.
-    Busy(Holder, u64, Duration),
+    Busy {
+        holder: Holder,
+        /// The server's time in microseconds.
+        now: u64,
+        /// The delay until the next attempt.
+        recheck: Duration,
+        /// The number of waiters ahead in the queue.
+        ahead: u64,
+    },
     /// The lock is held, and another transaction keeps its row locked.
     Locked(Holder),
 }
@@ -126,12 +133,12 @@ impl Store {
                 Some("blocked" | "stalled" | "busy") => blocker.clone().or(found.holder()),
                 _ => return Err(unexpected_answer()),
             };
-            let recheck = Duration::from_micros(row.unsigned(6));
-            Ok(Outcome::Busy(
-                holder.unwrap_or_default(),
-                row.unsigned(5),
-                recheck,
-            ))
+            Ok(Outcome::Busy {
+                holder: holder.unwrap_or_default(),
+                now: row.unsigned(5),
+                recheck: Duration::from_micros(row.unsigned(6)),
+                ahead: row.unsigned(7),
+            })
         };
         rows.iter().map(outcome).collect()
     }

@@ -1,7 +1,8 @@
 -- Any attempts at one lock. $1: key, $4: limit of holders, $7: owner to replace, or empty,
 -- $8: number of the waiters' channel. Arrays of $2: different owners, $3: ttls in microseconds,
 -- $5: places, $6: microseconds for which a refused waiter keeps its place.
--- Returns for each the holder, the outcome, the time, and the microseconds until the next attempt.
+-- Returns for each the holder, the outcome, the time, the microseconds until the next attempt, and
+-- the number of waiters ahead of it.
 WITH asked AS MATERIALIZED (
   SELECT $1 AS key WHERE :begins_grant
 ), l AS MATERIALIZED (
@@ -15,6 +16,7 @@ WITH asked AS MATERIALIZED (
   -- An attempt fits if the lock has room for it, and for all waiters and attempts before it.
   SELECT * FROM (
     SELECT id, ttl, place, silence, number, is_repeated, min(ends) OVER turns AS next_end,
+      count(*) FILTER (WHERE number = 0 AND place > 0) OVER turns AS ahead,
       NOT is_repeated AND CASE WHEN $7 <> '' THEN $7 IN (SELECT id FROM held)
         ELSE count(*) FILTER (WHERE NOT is_repeated) OVER turns <= min(at_most) OVER turns
       END AS fits
@@ -83,6 +85,7 @@ SELECT coalesce((SELECT token FROM written), token), holder.id,
   -- The pause grows with the time for which the lock has been blocked.
   (date_part('epoch', CASE WHEN fits THEN t - l.ends ELSE least(next_end, t + '1 s') - t END)
     * 1e6)::bigint,
+  ahead,
   -- The row stays locked until the commit, and only a grant must wait for the disk.
   CASE WHEN NOT wins THEN set_config('synchronous_commit', 'off', true) END, :nonce
 FROM tries, decision, l LEFT JOIN holder ON true ORDER BY number

@@ -1,9 +1,15 @@
 //! What the turns at a contended lock cost the server.
 
+use std::collections::BTreeSet;
+
 use futures_util::FutureExt as _;
-use lock_core::{LockBackend as _, Moment};
+use lock_core::backend::WaitKind;
+use lock_core::{AcquireRequest, LockBackend as _, LockKey, Moment, Place};
+use lock_postgres::PostgresBackend;
+use lock_testkit::eventually;
 use tokio::time::timeout;
 
+use crate::queue::enter;
 use crate::support::*;
 
 #[tokio::test]
@@ -54,4 +60,54 @@ async fn a_process_without_waiters_stops_listening_until_its_next_waiter() {
         }
     }
     wait().await;
+}
+
+async fn poll_as_standby(client: &PostgresBackend, election: &LockKey, place: &Place) {
+    let me = owner();
+    let mut request = AcquireRequest::new(election, &me, TTL).with_place(Some(place));
+    request.wait_kind = WaitKind::Candidate;
+    request.max_silence = TTL;
+    busy(client, request).await;
+}
+
+#[tokio::test]
+async fn only_the_first_two_standbys_keep_listening() {
+    let (server, backend) = server_and_client().await;
+    let election = key("election");
+    let me = owner();
+    take(&backend, &election, &me).await;
+    // Each listener has its own name.
+    let mut standbys = Vec::new();
+    for number in 0..5 {
+        let client = client_of(&format!("{}?application_name={number}", server.url())).await;
+        let (place, wakeup) = enter(&client, &election, 1).await;
+        standbys.push((client, place, wakeup));
+    }
+    for (client, place, _) in &standbys {
+        poll_as_standby(client, &election, place).await;
+    }
+    // A later check of the connection replaces the text of the last statement.
+    let paused = "SELECT application_name FROM pg_stat_activity WHERE query = 'UNLISTEN *'";
+    let mut seen = BTreeSet::new();
+    let other = key("other");
+    eventually("three standbys stop listening", async || {
+        take(&backend, &other, &me).await;
+        backend.release(&other, &me).await.unwrap();
+        seen.extend(server.sql(paused).lines().map(str::to_owned));
+        seen.len() >= 3
+    })
+    .await;
+    assert_eq!(Vec::from_iter(seen), ["2", "3", "4"]);
+
+    let wakeups = backend.wakeups().unwrap();
+    for (_, place, _) in &standbys[..2] {
+        wakeups.leave(&election, place).await.unwrap();
+    }
+    let (client, place, mut wakeup) = standbys.swap_remove(2);
+    let _ = wakeup.notified().now_or_never();
+    poll_as_standby(&client, &election, &place).await;
+    // The first wake-up covers a release during the pause.
+    timeout(60 * SECOND, wakeup.notified()).await.unwrap();
+    backend.release(&election, &me).await.unwrap();
+    timeout(60 * SECOND, wakeup.notified()).await.unwrap();
 }

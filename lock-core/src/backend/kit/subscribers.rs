@@ -93,6 +93,20 @@ impl<T> Subscribers<T> {
         wake(&all);
     }
 
+    /// Whether `is_meant` accepts the data of any subscriber.
+    pub fn any(&self, is_meant: impl Fn(&T) -> bool) -> bool {
+        let by_key = lock(&self.0);
+        let mut subscribers = by_key.values().flatten();
+        subscribers.any(|subscriber| is_meant(&subscriber.data))
+    }
+
+    /// Calls `visit` with the data of each subscriber of `key`.
+    pub fn for_key(&self, key: &str, visit: impl Fn(&T)) {
+        for subscriber in lock(&self.0).get(key).into_iter().flatten() {
+            visit(&subscriber.data);
+        }
+    }
+
     /// The keys that have subscribers.
     #[must_use]
     pub fn keys(&self) -> Vec<String> {
