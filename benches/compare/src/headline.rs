@@ -30,6 +30,10 @@ const AT_WORK: &[(&str, &str)] = &[
     ("redis-work-64", "Redis, 64 processes"),
     ("postgres-work-16", "PostgreSQL, 16 processes"),
     ("postgres-work-64", "PostgreSQL, 64 processes"),
+    (
+        "postgres-slow-disk",
+        "PostgreSQL, 64 processes, commits 2 ms slower",
+    ),
 ];
 
 const BEHIND_POOLER: &[(&str, &str)] = &[

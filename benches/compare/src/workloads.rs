@@ -13,3 +13,4 @@ pub(crate) mod pairs;
 pub(crate) mod passed;
 pub(crate) mod quorum;
 pub(crate) mod shared;
+pub(crate) mod standbys;

@@ -18,8 +18,8 @@ use crate::server::{PgBouncer, PostgresServer};
 use crate::verdict::MIN_TURNS;
 use crate::waiters::{Crowd, Habit};
 use crate::workloads::contended::Contended;
-use crate::workloads::neighbour;
-use crate::workloads::pairs::{Keys, PAIRS, Pairs, TIME};
+use crate::workloads::pairs::{Keys, PAIRS, Pairs, SERVER_CPU, TIME};
+use crate::workloads::{neighbour, standbys};
 
 const ON_POSTGRES: &str = "fencelock (postgres)";
 const RAW_POSTGRES: &str = "raw tokio-postgres";
@@ -111,6 +111,12 @@ pub(super) const ENTRIES: &[Entry] = &[
         goals: &[Goal::of("beside 300 readers", TIME, AtMost(3.0)).over("beside 0 readers")],
     },
     Entry {
+        name: "postgres-standbys",
+        note: "The server wakes each listening session for each release of any lock.",
+        run: beside_standbys,
+        goals: &[Goal::of(standbys::ONE_ELECTION, SERVER_CPU, AtMost(1.2)).over(standbys::ALONE)],
+    },
+    Entry {
         name: "postgres-crowd",
         note: "Each process releases the lock at once, and asks for it again.",
         run: contended_on_postgres,
@@ -119,13 +125,19 @@ pub(super) const ENTRIES: &[Entry] = &[
     Entry {
         name: "postgres-work-16",
         note: WORK_NOTE,
-        run: |environment, arguments| at_work(environment, arguments, 16),
+        run: |environment, arguments| at_work(environment, arguments, postgres(), 16),
         goals: &[],
     },
     Entry {
         name: "postgres-work-64",
         note: WORK_NOTE,
-        run: |environment, arguments| at_work(environment, arguments, 64),
+        run: |environment, arguments| at_work(environment, arguments, postgres(), 64),
+        goals: &[],
+    },
+    Entry {
+        name: "postgres-slow-disk",
+        note: WORK_NOTE,
+        run: |environment, arguments| at_work(environment, arguments, with_slow_disk(), 64),
         goals: &[],
     },
     Entry {
@@ -177,6 +189,15 @@ fn postgres() -> (PostgresServer, String) {
     (server, format!("PostgreSQL {version}"))
 }
 
+/// Like [`postgres`], but each commit that waits for the disk takes 2 ms longer, as in a cloud.
+fn with_slow_disk() -> (PostgresServer, String) {
+    let (server, name) = postgres();
+    server.sql("ALTER SYSTEM SET commit_delay = 2000");
+    server.sql("ALTER SYSTEM SET commit_siblings = 0");
+    server.sql("SELECT pg_reload_conf()");
+    (server, format!("{name} with commits 2 ms slower"))
+}
+
 fn url_over(network: &Network, server: &PostgresServer) -> String {
     let [near, far] = [server.port(), network.port].map(|port| format!(":{port}/"));
     server.url().replace(&near, &far)
@@ -225,8 +246,25 @@ fn contended_on_postgres(environment: &Environment, arguments: &Arguments) -> Ou
     rotate(&title, contended.runs, arguments.repetitions(4))
 }
 
-fn at_work(environment: &Environment, arguments: &Arguments, processes: usize) -> Outcome {
+fn beside_standbys(environment: &Environment, arguments: &Arguments) -> Outcome {
     let (server, name) = postgres();
+    let url = server.url();
+    let runs = standbys::runs(
+        environment,
+        &url,
+        first_process(&server),
+        arguments.size(2000),
+    );
+    let title = format!("{name}: one task beside idle standbys");
+    rotate_cold(&title, runs, arguments.repetitions(MIN_TURNS))
+}
+
+fn at_work(
+    environment: &Environment,
+    arguments: &Arguments,
+    (server, name): (PostgresServer, String),
+    processes: usize,
+) -> Outcome {
     let network = Network::start(server.port());
     let url = url_over(&network, &server);
     let mut crowd = working(environment, arguments, url, processes);

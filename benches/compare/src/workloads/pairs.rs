@@ -14,7 +14,8 @@ pub(crate) const TIME: &str = "pair, us";
 /// The rate of all tasks together.
 pub(crate) const PAIRS: &str = "throughput, ops/s";
 
-const SERVER_CPU: &str = "server CPU a pair, us";
+/// The CPU time of the server for a pair.
+pub(crate) const SERVER_CPU: &str = "server CPU a pair, us";
 
 /// Which keys the tasks use.
 #[derive(Clone, Copy)]
