@@ -3,6 +3,7 @@
 //! Each row runs twice at each size: behind a proxy that counts trips and requests, and directly
 //! for the time.
 
+mod crowds;
 mod meter;
 mod rows;
 mod stage;
@@ -19,11 +20,12 @@ use rows::{ROWS, Row};
 use stage::{Client, Result, Stage};
 
 const USAGE: &str = "\
-breadth [--size N] [--only TEXT] [--quiet-millis N]
+breadth [--size N] [--only TEXT] [--quiet-millis N] [--time-only]
 
   --size N          the small input, at least 2; the large one is 100 times as large; default: 5
   --only TEXT       run only rows that contain TEXT, as in `Redis | command | list`
   --quiet-millis N  a trip ends after so long without data; default: 3. Raise it on a busy machine
+  --time-only       count nothing. Use it if thousands of waiters never let a trip end
 
 The command `fencelock` must be in the folder of this program.";
 
@@ -41,6 +43,7 @@ struct Arguments {
     size: usize,
     only: String,
     quiet: Duration,
+    is_time_only: bool,
     command: PathBuf,
 }
 
@@ -50,6 +53,7 @@ impl Arguments {
             size: 5,
             only: String::new(),
             quiet: Duration::from_millis(3),
+            is_time_only: false,
             command: std::env::current_exe()?.with_file_name("fencelock"),
         };
         let mut parser = lexopt::Parser::from_env();
@@ -60,6 +64,7 @@ impl Arguments {
                 Long("quiet-millis") => {
                     arguments.quiet = Duration::from_millis(parser.value()?.parse()?);
                 }
+                Long("time-only") => arguments.is_time_only = true,
                 other => return Err(other.unexpected().into()),
             }
         }
@@ -140,11 +145,20 @@ async fn run_rows(server: Server<'_>, arguments: &Arguments) -> Result<Vec<Line>
             continue;
         }
         // The first call opens connections, loads scripts and prepares statements.
-        for client in [&metered, &direct] {
-            measure(row, client, arguments.size).await?;
+        if !arguments.is_time_only {
+            measure(row, &metered, arguments.size).await?;
         }
+        measure(row, &direct, arguments.size).await?;
         let mut lines = Vec::new();
         for n in [arguments.size, arguments.size * FACTOR] {
+            if arguments.is_time_only {
+                let time = measure(row, &direct, n).await?.time;
+                println!(
+                    "| {title} | {n} | | | | | | {:.1} | |",
+                    time.as_secs_f64() * 1000.0
+                );
+                continue;
+            }
             let counts = measure(row, &metered, n).await?.counts;
             let time = measure(row, &direct, n).await?.time;
             let line = Line::new(&title, row, n, counts, time);
@@ -179,6 +193,9 @@ async fn run(arguments: &Arguments) -> Result<()> {
     let mut lines = Vec::new();
     for server in servers {
         lines.extend(run_rows(server, arguments).await?);
+    }
+    if arguments.is_time_only {
+        return Ok(());
     }
     if lines.is_empty() {
         return Err(format!("no row contains {:?}", arguments.only).into());

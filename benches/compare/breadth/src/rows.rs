@@ -76,6 +76,10 @@ pub(crate) const ROWS: &[Row] = rows! {
         "n waiters of one lock", TURNS, |s| {
             s.each(async |_| Ok(s.lock(0).run(async |_| ()).await?))
         };
+        "n waiters, each for another client", PAIRS, |s| s.waiters(|i| {
+            let lock = s.lock(i);
+            async move { lock.acquire().await?.release().await }
+        });
         "n busy attempts", ATTEMPTS, |s| {
             s.hold(s.n).await?;
             s.each(async |i| expect(s.lock(i).try_acquire().await.is_err_and(|e| e.is_busy())))
@@ -99,6 +103,8 @@ pub(crate) const ROWS: &[Row] = rows! {
             let any = s.locks.any(s.names());
             s.measure(async move || expect(any.try_acquire().await.is_err_and(|e| e.is_busy())))
         };
+        "any of n, waits for a release", ONE_PAIR, |s| s.wait_for_any();
+        "shutdown with n locks", DELETES, |s| s.shutdown();
         "n extensions", EXTENDED, |s| s.each(async |i| {
             Ok(s.lock(i).with(async |guard| guard.extend(TTL).await).await?)
         });
@@ -159,6 +165,10 @@ pub(crate) const ROWS: &[Row] = rows! {
         "n locks", PAIRS, |s| {
             s.each(async |i| Ok(on_traits(s, i).acquire().await?.release().await?))
         };
+        "n waiters, each for another client", PAIRS, |s| s.waiters(|i| {
+            let lock = on_traits(s, i);
+            async move { lock.acquire().await?.release().await }
+        });
         "n closures", PAIRS, |s| s.each(async |i| Ok(on_traits(s, i).run(async |_| ()).await?));
         "n keep_for", KEPT, |s| {
             s.each(async |i| Ok(on_traits(s, i).acquire().await?.keep_for(2 * TTL).await?))
@@ -176,6 +186,7 @@ pub(crate) const ROWS: &[Row] = rows! {
     "blocking" => {
         "n locks", TURNS, |s| s.blocking(|lock| Ok(lock.acquire()?.release()?));
         "n closures of readers", TURNS, |s| s.blocking(|lock| Ok(lock.shared().run(|_| ())?));
+        "shutdown with n locks", DELETES, |s| s.blocking_shutdown();
     }
     COMMAND => {
         "run", ONE_PAIR, |s| s.command("run --key k -- true");
