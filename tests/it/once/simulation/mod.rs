@@ -7,7 +7,9 @@ mod progress;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use fencelock::{JobHandle, PeriodGuard};
+use fencelock::backend::HolderDetails;
+use fencelock::{ForceRelease as _, JobHandle, LockKey, PeriodGuard};
+use futures_util::future::try_join_all;
 use tokio::runtime::Handle;
 
 use super::repeat::{MINUTE, into_next, job};
@@ -38,7 +40,7 @@ struct Run {
     period: String,
     start: Duration,
     end: Duration,
-    /// Whether the store had a success of this period when the run started.
+    /// Whether the store had a success of this period when the run got its lock.
     was_done: bool,
     /// Whether the body has returned the error of the stop signal.
     was_stopped: bool,
@@ -94,10 +96,26 @@ impl World {
 
     async fn enter(&self, guard: &PeriodGuard) -> Running<'_> {
         let running = self.begin_run(guard.period());
-        let done = (JobState::Done, guard.period().to_string());
-        let was_done = states(&self.store).await.contains(&done);
+        let was_done = self.was_done_before_grant(guard.period()).await;
         running.update(|run| run.was_done = was_done);
         running
+    }
+
+    /// After an outage, the note of an earlier success can arrive while a run already has the lock.
+    /// So only a note that is older than the lock counts.
+    async fn was_done_before_grant(&self, period: &Period) -> bool {
+        let job = LockKey::new("job").unwrap();
+        let notes = (1..=6).map(|number| job.__helper(&format!("done{number}")).unwrap());
+        let keys = Vec::from_iter([job.clone()].into_iter().chain(notes));
+        let details = try_join_all(keys.iter().map(|key| self.store.details(key)));
+        let details = details.await.unwrap();
+        let age = |entry: &HolderDetails| entry.age.unwrap().time;
+        let lock_age = details[0].holders.first().map(age);
+        let done = format!("done {period} ");
+        let mut notes = details[1..].iter().flat_map(|note| &note.holders);
+        notes.any(|note| {
+            note.holder.label.as_ref().unwrap().starts_with(&done) && Some(age(note)) >= lock_age
+        })
     }
 
     async fn body(&self, guard: &PeriodGuard) -> Result<(), LockError> {
