@@ -32,7 +32,7 @@ impl Stage<'_> {
         .await
     }
 
-    /// Measures the time from the release of one of `n` locks until a waiter for any has had its turn.
+    /// Measures the time from the release of one of `n` locks until a waiter for any is done.
     pub(crate) async fn wait_for_any(&self) -> Result<Reading> {
         let mut guards = self.acquire_all(&self.other).await?;
         let any = self.locks.any(self.names());
