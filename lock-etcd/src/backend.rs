@@ -228,6 +228,14 @@ impl ForceRelease for EtcdBackend {
         within(OPERATOR_TIMEOUT, self.store.force(key, condition)).await
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        within(OPERATOR_TIMEOUT, self.store.revoke(key, condition)).await
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         within(OPERATOR_TIMEOUT, self.store.details(key)).await
     }

@@ -219,6 +219,15 @@ impl ForceRelease for FileBackend {
         self.client.change(key, IfMissing::Leave, step).await
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let step = |content: &mut Content, _: &Reading| content.state.revoke(condition);
+        self.client.change(key, IfMissing::Leave, step).await
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         let step = |content: &mut Content, now: &Reading| {
             Ok(Step::unchanged(content.state.details(now.wall())))

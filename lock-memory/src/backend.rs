@@ -388,6 +388,16 @@ impl ForceRelease for MemoryBackend {
         self.network.call(force).await?
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.network
+            .call(|| self.store.revoke(key, condition))
+            .await
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         self.network.call(|| self.store.details(key)).await
     }

@@ -1,4 +1,4 @@
-//! For operators: all holders and waiters of a lock, and removing some of the holders.
+//! For operators: all holders and waiters of a lock, and removing or revoking some of the holders.
 
 use lock_core::backend::force::{ForceCondition, ForceOutcome, ForcedHolders, LockDetails};
 use lock_core::backend::{BackendError, LockKey, Moment};
@@ -45,5 +45,24 @@ impl Store {
         };
         wakeups.send();
         Ok(ForceOutcome::Released(forced))
+    }
+
+    pub(crate) fn revoke(&self, key: &LockKey, condition: &ForceCondition) -> ForceOutcome {
+        let mut shard = self.shard(key);
+        let now = Moment::now();
+        let Some(entry) = shard.entry_mut(key, &now) else {
+            return ForceOutcome::Free;
+        };
+        let (owners, holders) = entry.matching(condition, &now);
+        let Some(more) = owners.len().checked_sub(1) else {
+            return ForceOutcome::NoMatch(entry.describe(&now));
+        };
+        for owner in &owners {
+            if let Some(hold) = entry.holder_mut(owner, &now) {
+                hold.owner = owner.revoked();
+            }
+        }
+        let others = entry.others(&now).saturating_sub(more);
+        ForceOutcome::Released(ForcedHolders::new(holders, others, None))
     }
 }

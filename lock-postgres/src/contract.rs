@@ -170,6 +170,14 @@ impl ForceRelease for PostgresBackend {
         .await
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        within(OPERATOR_TIMEOUT, boxed(self.store.revoke(key, condition))).await
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         within(OPERATOR_TIMEOUT, boxed(self.store.details(key))).await
     }

@@ -25,6 +25,8 @@ pub enum Ability {
     /// A release reports that its lock was lost, even if other clients have held the lock since.
     /// Tested by [`cases::past_loss`](crate::cases::past_loss).
     PastLoss,
+    /// The operator can revoke a lock. Tested by [`cases::revoking`](crate::cases::revoking).
+    Revoking,
 }
 
 impl Ability {
@@ -35,6 +37,7 @@ impl Ability {
         Self::Mending,
         Self::EachHolder,
         Self::PastLoss,
+        Self::Revoking,
     ];
 
     /// The ability that all cases of `promise` need, if any.
@@ -51,6 +54,7 @@ impl Ability {
             Self::Mending => "mending",
             Self::EachHolder => "each_holder",
             Self::PastLoss => "past_loss",
+            Self::Revoking => "revoking",
         }
     }
 
@@ -59,7 +63,7 @@ impl Ability {
         match self {
             Self::Shared => capabilities.shared,
             Self::Counted | Self::EachHolder => capabilities.counted,
-            Self::Mending | Self::PastLoss => true,
+            Self::Mending | Self::PastLoss | Self::Revoking => true,
         }
     }
 

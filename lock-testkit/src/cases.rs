@@ -6,8 +6,8 @@
 //! [`run_case`](crate::run_case), which skips it if the fixture declares a gap. A case panics if
 //! the backend breaks the promise, or lacks something that [`Case::needs`] lists.
 //!
-//! The cases in [`shared`], [`counted`], [`mending`], [`each_holder`] and [`past_loss`] run only if
-//! the fixture declares the [`Ability`](crate::Ability).
+//! The cases in [`shared`], [`counted`], [`mending`], [`each_holder`], [`past_loss`] and
+//! [`revoking`] run only if the fixture declares the [`Ability`](crate::Ability).
 //!
 //! Cases run against real servers, in real time, on busy machines. So a case never asserts that
 //! something happened soon, only that it happened within seconds. It compares the remaining time of
@@ -75,6 +75,7 @@ pub mod processes;
 pub(crate) mod progress;
 pub mod release;
 pub mod renewal;
+pub mod revoking;
 pub mod scale;
 pub mod shared;
 mod sizes;

@@ -181,7 +181,8 @@
 //! The methods `details` and `force_release_if` of [`ForceRelease`](lock_core::ForceRelease) are
 //! optional as well. [`Ability::Mending`] tests them on exclusive locks, and
 //! [`Ability::EachHolder`] on semaphores. [`Ability::PastLoss`] tests that a holder learns of a
-//! forced release even if other clients have held the lock since.
+//! forced release even if other clients have held the lock since. [`Ability::Revoking`] tests the
+//! optional method `revoke`.
 //!
 //! A client whose calls work on any tokio runtime declares
 //! [`any_runtime`](field@lock_core::Capabilities::any_runtime), so that locks stay held while the

@@ -141,6 +141,12 @@ macro_rules! __cases {
                     details_list_each_holder [ForceRelease] (Protocol)
                     force_with_a_label_leaves_the_other_holders [ForceRelease] (Protocol)
                 }
+                revoking {
+                    the_next_holder_starts_after_the_deadline_of_a_revoked_one [ForceRelease]
+                    a_revocation_keeps_the_last_renewal [ForceRelease AnyTtl] (Protocol)
+                    a_revocation_marks_the_label [ForceRelease] (Protocol)
+                    a_revocation_leaves_the_other_readers [ForceRelease] (Protocol)
+                }
                 past_loss {
                     run_reports_a_loss_after_other_holders_came_and_went [ForceRelease]
                 }

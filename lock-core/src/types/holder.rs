@@ -8,6 +8,7 @@ use std::time::Duration;
 #[cfg(feature = "calendar")]
 use crate::types::error::BackendError;
 use crate::types::fencing::FencingToken;
+use crate::types::owner::REVOKED;
 use crate::types::quoted::Quoted;
 
 /// Public information about the holder of a lock. It never contains the owner's secret text.
@@ -121,6 +122,14 @@ impl Holder {
         self
     }
 
+    /// Whether an operator has [revoked](crate::ForceRelease::revoke) this entry, which then only
+    /// waits for its expiry. Its label begins with `(revoked)`.
+    #[must_use]
+    pub fn is_revoked(&self) -> bool {
+        let label = self.label.as_deref();
+        label.is_some_and(|label| label.starts_with(REVOKED))
+    }
+
     /// Describes what blocks the next holder although the lock has no entry, such as a transaction
     /// that has checked the lock and is still open.
     #[must_use]
@@ -203,6 +212,7 @@ impl fmt::Display for HeldBy<'_> {
             write!(f, " and {} more", holder.others)?;
         }
         match holder.remaining {
+            Some(remaining) if holder.is_revoked() => write!(f, ", for {remaining:.1?}"),
             Some(remaining) => write!(f, ", for {remaining:.1?} unless renewed"),
             None => Ok(()),
         }

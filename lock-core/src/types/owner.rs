@@ -15,6 +15,9 @@ pub const MAX_LABEL_BYTES: usize = 128;
 /// Number of hex digits before the label.
 const TOKEN_CHARS: usize = 32;
 
+/// How the label of a revoked entry begins. The scripts of Redis and PostgreSQL have it too.
+pub(crate) const REVOKED: &str = "(revoked)";
+
 /// The random bytes of one owner.
 type RandomBytes = [u8; 16];
 
@@ -119,6 +122,22 @@ impl Owner {
     #[must_use]
     pub fn label(&self) -> Option<&str> {
         Self::label_in(self.expose())
+    }
+
+    /// The owner that replaces this one in [`ForceRelease::revoke`](crate::ForceRelease::revoke).
+    /// It has the same 32 digits, and the label `(revoked)`. A space and the old label follow, if
+    /// they fit. An owner that is revoked already stays as it is.
+    #[must_use]
+    pub fn revoked(&self) -> Self {
+        let text = self.expose();
+        let token = text.get(..TOKEN_CHARS).unwrap_or(text);
+        let label = match self.label() {
+            Some(label) if label.starts_with(REVOKED) => return self.clone(),
+            Some(label) => Some(format!("{REVOKED} {label}")),
+            None => None,
+        };
+        let label = label.filter(|label| label.len() <= MAX_LABEL_BYTES);
+        Self::from_exposed(format!("{token}:{}", label.as_deref().unwrap_or(REVOKED)))
     }
 
     /// Whether an owner made by [`fresh`](Self::fresh) has exactly this label, or none.

@@ -1,4 +1,4 @@
-//! Forced releases and lock listings, for operators.
+//! Forced releases, revocations and lock listings, for operators.
 
 use lock_core::Holder;
 use lock_core::backend::force::{ForceCondition, ForceOutcome, Forced, ForcedHolders};
@@ -11,8 +11,8 @@ use crate::connections::Route;
 use crate::database::WAITS;
 use crate::listener::payload;
 use crate::row::Row;
-use crate::statement;
 use crate::statement::Argument::{Bytes, Number, Word};
+use crate::statement::{self, Statement};
 
 impl Store {
     pub(crate) async fn force(
@@ -42,6 +42,31 @@ impl Store {
         condition: &ForceCondition,
         wakes: bool,
     ) -> Result<ForceOutcome, BackendError> {
+        let outcome = self
+            .change_chosen(&statement::FORCE_IF, key, condition)
+            .await?;
+        if wakes && matches!(outcome, ForceOutcome::Released(_)) {
+            self.wake(key).await;
+        }
+        Ok(outcome)
+    }
+
+    pub(crate) async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.change_chosen(&statement::REVOKE_HOLDERS, key, condition)
+            .await
+    }
+
+    /// Runs a statement that changes the entries that match `condition`.
+    async fn change_chosen(
+        &self,
+        statement: &'static Statement,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
         self.database.read_layout().await?;
         let label = condition.label.as_ref().map(|label| format!(":{label}"));
         let token = condition.token.map(|token| token.to_string());
@@ -52,7 +77,7 @@ impl Store {
         ];
         let rows = self
             .database
-            .run_on_row(Route::Any, &statement::FORCE_IF, arguments, WAITS)
+            .run_on_row(Route::Any, statement, arguments, WAITS)
             .await?;
         let holders = |is_ended| {
             let rows = rows.iter().filter(move |row| row.is_true(4) == is_ended);
@@ -65,10 +90,9 @@ impl Store {
             let longest = longest.map(|holder| holder.with_others(more));
             return Ok(longest.map_or(ForceOutcome::Free, ForceOutcome::NoMatch));
         }
-        if wakes {
-            self.wake(key).await;
-        }
-        let reserved = rows.first().filter(|_| others == 0);
+        let reserved = rows
+            .first()
+            .filter(|row| others == 0 && row.number(5).is_some());
         let reserved = reserved.map(|row| FencingToken::new(row.unsigned(5)));
         Ok(ForceOutcome::Released(ForcedHolders::new(
             ended, others, reserved,

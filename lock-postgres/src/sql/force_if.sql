@@ -7,10 +7,7 @@ WITH asked AS MATERIALIZED (
 ), l AS MATERIALIZED (
   SELECT l.* FROM asked, LATERAL (:locked_row) AS l
 ), held AS MATERIALIZED (
-  SELECT entry.*, to_jsonb(entry) AS stored,
-    ($2 = '' OR substring(id FROM 33) = $2
-      AND encode(substring(id FOR 32), 'escape') !~ '[^0-9a-f]')
-    AND ($3 = '' OR l.token::text = $3) AS is_ended
+  SELECT entry.*, to_jsonb(entry) AS stored, :is_chosen AS is_ended
   FROM l, LATERAL (:entries) AS entry
 ), rest AS MATERIALIZED (
   SELECT count(*) > 0 AS is_held, max(ends) AS ends, jsonb_agg(stored) AS entries

@@ -301,6 +301,15 @@ impl<S: RecordStore> ForceRelease for RecordBackend<S> {
         self.run(key, Purpose::Force, step).await
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let step = |state: &mut LockState<_>, _| state.revoke(condition);
+        self.run(key, Purpose::Force, step).await
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         let step =
             |state: &mut LockState<_>, now: Now| Ok(Step::unchanged(state.details(now.wall)));

@@ -1,12 +1,12 @@
-//! The steps for operators: listing all holders and waiters, and removing selected holders.
+//! The steps for operators: listing all holders and waiters, and removing or revoking holders.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
-use lock_core::backend::BackendError;
 use lock_core::backend::force::{
     Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
 };
+use lock_core::backend::{BackendError, BackendErrorKind};
 
 use super::{Entry, LockState, Now, Step, Waiter, stranger};
 
@@ -18,9 +18,8 @@ impl<N: Default> LockState<N> {
     pub fn details(&self, wall: Duration) -> LockDetails {
         let holder = |entry: &Entry<N>| {
             // No client has seen the grant of such an entry.
-            let is_stranger = entry.owner.expose().starts_with(stranger("").expose());
             let age = Some(Age::exactly(wall.saturating_sub(entry.granted)));
-            let age = age.filter(|_| !is_stranger);
+            let age = age.filter(|_| !is_stranger(entry));
             HolderDetails::new(self.describe(entry), age, Some(entry.at_most))
         };
         let waiter = |waiter: &Waiter| WaiterDetails::new(None, Some(waiter.at_most));
@@ -56,4 +55,48 @@ impl<N: Default> LockState<N> {
         let forced = ForcedHolders::new(holders, others, reserved.map(|tokens| tokens.last()));
         Ok(self.released(ForceOutcome::Released(forced)))
     }
+
+    /// Revokes the entries that match `condition`: they get another owner, and keep their expiry.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a matching entry belongs to another library, whose holder would not notice. In that
+    /// case, the state is unchanged.
+    pub fn revoke(
+        &mut self,
+        condition: &ForceCondition,
+    ) -> Result<Step<ForceOutcome>, BackendError> {
+        let Some(longest) = self.holder() else {
+            return Ok(Step::unchanged(ForceOutcome::Free));
+        };
+        let mut owners = HashSet::new();
+        let mut holders = Vec::new();
+        for entry in &self.entries {
+            let holder = self.describe(entry);
+            if !condition.matches(&holder) {
+                continue;
+            }
+            if is_stranger(entry) {
+                let what = "revoking the lock of another library";
+                return Err(BackendError::new(BackendErrorKind::Unsupported, what));
+            }
+            owners.insert(entry.owner.clone());
+            holders.push(holder);
+        }
+        if holders.is_empty() {
+            return Ok(Step::unchanged(ForceOutcome::NoMatch(longest)));
+        }
+        for entry in &mut self.entries {
+            if owners.contains(&entry.owner) {
+                entry.owner = entry.owner.revoked();
+            }
+        }
+        let others = self.entries.len().saturating_sub(holders.len());
+        let revoked = ForcedHolders::new(holders, others, None);
+        Ok(Step::changed(ForceOutcome::Released(revoked)))
+    }
+}
+
+fn is_stranger<N>(entry: &Entry<N>) -> bool {
+    entry.owner.expose().starts_with(stranger("").expose())
 }

@@ -1,4 +1,4 @@
-//! Forced releases, for operators.
+//! Forced releases and revocations, for operators.
 
 use std::time::Duration;
 
@@ -17,6 +17,14 @@ use crate::topology::{Request, Resend};
 const CHECK_THE_KEY: &str = "check the key and its prefix, or call `force_release_if` with \
     `deletes_data` to delete the value";
 
+/// What happens to the entry of a holder that matches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Removal {
+    Delete,
+    /// It gets another owner, and keeps its expiry.
+    Revoke,
+}
+
 impl Backend {
     /// See [`ForceRelease::force_release`](lock_core::ForceRelease::force_release).
     pub(super) async fn force(&self, key: &LockKey) -> Result<Option<Forced>, BackendError> {
@@ -27,13 +35,15 @@ impl Backend {
         }))
     }
 
-    /// See [`ForceRelease::force_release_if`](lock_core::ForceRelease::force_release_if).
+    /// See [`ForceRelease::force_release_if`](lock_core::ForceRelease::force_release_if) and
+    /// [`ForceRelease::revoke`](lock_core::ForceRelease::revoke).
     pub(super) async fn force_if(
         &self,
         key: &LockKey,
         condition: &ForceCondition,
+        removal: Removal,
     ) -> Result<ForceOutcome, BackendError> {
-        let data = if condition.deletes_data {
+        let data = if condition.deletes_data && removal == Removal::Delete {
             ""
         } else {
             "unless data"
@@ -41,7 +51,11 @@ impl Backend {
         let label = condition.label.as_ref().map(|label| format!(":{label}"));
         let token = condition.token.map(|token| token.to_string());
         let (label, token) = (label.unwrap_or_default(), token.unwrap_or_default());
-        let conditions = [data, &label, &token];
+        let removal = match removal {
+            Removal::Delete => "",
+            Removal::Revoke => "revoke",
+        };
+        let conditions = [data, &label, &token, removal];
         let (reply, fence) = self.run_force(&scripts::FORCE_IF, key, &conditions).await?;
         let holder = |reply| parse_holder(reply, &fence);
         let Some([Reply::Number(others), Reply::Number(token), ended @ ..]) =

@@ -1,8 +1,9 @@
--- Reads: busy, call, data, each_holder, expire_with_last, reply_or_error, reserve.
+-- Reads: busy, call, data, each_holder, expire_with_last, reply_or_error, reserve, revoke.
 -- Sets: nothing.
 --
 -- Takes a lock from the holders that match, for operators. KEYS: lock, fencing counter. ARGV: the
--- three of force.lua, 'unless data' or '', a colon and the label or '', the fencing token or ''.
+-- three of force.lua, 'unless data' or '', a colon and the label or '', the fencing token or '',
+-- and 'revoke' if the entries are to stay until they expire.
 --
 -- Returns absent; busy if no holder matches; or `forced OTHERS TOKEN BUSY..` with the number of
 -- the remaining holders, the reserved token or 0, and a reply busy for each former holder.
@@ -10,6 +11,7 @@ local lock, counter_key = KEYS[1], KEYS[2]
 local wake, publish, counter_ttl = ARGV[1], ARGV[2], ARGV[3]
 local spares_data = ARGV[4] == 'unless data'
 local label, token = ARGV[5], ARGV[6]
+local revokes = ARGV[7] == 'revoke'
 
 -- An owner begins with this many random hex digits.
 local ID_LENGTH = 32
@@ -28,7 +30,7 @@ local function force_if()
   -- 0 says that the token is not known.
   if token ~= '' and (held[4] == 0 or string.format('%.0f', held[4]) ~= token) then return held end
 
-  local holders = each_holder(lock, held, -1)
+  local holders, is_shared = each_holder(lock, held, -1)
   local reply = {'forced', #holders, 0}
   for _, holder in ipairs(holders) do
     if label == '' or has_label(holder[2]) then
@@ -37,7 +39,10 @@ local function force_if()
   end
   if #reply == 3 then return held end
 
-  if reply[2] == 0 then
+  if revokes then
+    for i = 4, #reply do revoke(lock, reply[i][2], is_shared) end
+    return reply
+  elseif reply[2] == 0 then
     local reserved = reserve(counter_key, 1, counter_ttl)
     if reserved[1] ~= 'granted' then return reserved end
     reply[3] = reserved[2]

@@ -17,10 +17,13 @@ local earliest_end, latest_end = tonumber(ARGV[4]), ARGV[5]
 -- How long the counter is kept after its lock (ms).
 local counter_margin = ARGV[6]
 local only_asks = ARGV[7] == 'ask'
+-- The owner that an operator's revocation has put in its place.
+local revoked_owner = ARGV[8]
 
 local function reclaim()
   local state, kind = ownership(lock, owner)
   if state == 'held' or kind then return {state, kind} end
+  if ownership(lock, revoked_owner) == 'held' then return {state} end
   -- After the end, a rival may have had the lock on a server that has lost its counter since.
   local ms, last = clock(), last_token(counter_key)
   if ms >= earliest_end or not last or last > tonumber(token) then return {state} end

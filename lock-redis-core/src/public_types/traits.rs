@@ -98,6 +98,14 @@ macro_rules! public_traits {
                     self.0.force_release_if(key, condition).await
                 }
 
+                async fn revoke(
+                    &self,
+                    key: &LockKey,
+                    condition: &ForceCondition,
+                ) -> Result<ForceOutcome, BackendError> {
+                    self.0.revoke(key, condition).await
+                }
+
                 async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
                     self.0.details(key).await
                 }

@@ -93,9 +93,10 @@ scripts! {
     /// counter is kept (ms) or nothing.
     FORCE: "constants", "prelude", "counter", "busy", "data", "force";
 
-    /// As `FORCE`, with three more arguments, each of which may be empty: `unless data`, a colon
-    /// and a label, a token.
-    FORCE_IF: "constants", "prelude", "counter", "busy", "data", "each_holder", "force_if";
+    /// As `FORCE`, with four more arguments, each of which may be empty: `unless data`, a colon and
+    /// a label, a token, `revoke`.
+    FORCE_IF: "constants", "prelude", "counter", "busy", "data", "each_holder", "revoke",
+    "force_if";
 
     /// KEYS: as for `INSPECT`, then optionally the wait queues. ARGV: `clock` or nothing, and the
     /// number of locks if there are several.

@@ -134,6 +134,10 @@ fn rule_and_cause(path: &str) -> Option<(&'static str, &'static str)> {
             "an operator sees and removes exactly the chosen holders",
             "the forced release is not one step, or resets the fencing token",
         ),
+        ("revoking", _) => (
+            "a revoked entry gets another owner, and keeps its expiry",
+            "the store deletes the entry, or reads its remaining time in an earlier step",
+        ),
         ("hand_over", _) => (
             "a ticket moves a held lock exactly once",
             "the attempt ignores `from`, or takes a free lock with it",

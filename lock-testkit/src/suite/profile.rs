@@ -67,10 +67,12 @@ impl Profile {
         gaps.extend(lacks_clock.then_some(Gap::Clock));
 
         let mut mends = false;
+        let mut revokes = false;
         let mut lists = false;
         if let Some(operator) = operator {
             let (key, condition) = (new_key(), ForceCondition::new().with_label("nobody"));
             mends = is_supported(operator.force_release_if(&key, &condition).await);
+            revokes = is_supported(operator.revoke(&key, &condition).await);
             lists = is_supported(operator.list(key.as_str(), 1).await);
             try_take(&*client, &key, &owner()).await;
             let details = operator.details(&key).await;
@@ -80,6 +82,7 @@ impl Profile {
         }
         let has_ability = |ability: &Ability| match ability {
             Ability::Mending | Ability::EachHolder if !mends => false,
+            Ability::Revoking => revokes,
             _ => ability.is_declared_in(&capabilities),
         };
 

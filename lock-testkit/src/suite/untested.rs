@@ -112,6 +112,7 @@ fn lack_of_ability(ability: Ability) -> Lack {
             "forced release of one holder of a semaphore",
             "implement semaphores, and `force_release_if` and `details` of `ForceRelease`",
         ),
+        Ability::Revoking => ("revocation", "implement `ForceRelease::revoke`"),
         Ability::PastLoss => (
             "report of an earlier loss",
             "nothing to add: the kit tests it on each store",

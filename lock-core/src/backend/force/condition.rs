@@ -56,7 +56,7 @@ pub enum ForceOutcome {
     /// No holder matches, and nothing was changed. Contains the current holder, as an inspection
     /// reports it.
     NoMatch(Holder),
-    /// The matching holders were removed.
+    /// The matching holders were removed, or [revoked](super::ForceRelease::revoke).
     Released(ForcedHolders),
 }
 
@@ -68,8 +68,8 @@ pub struct ForcedHolders {
     pub holders: Vec<Holder>,
     /// How many others still hold the lock.
     pub others: u32,
-    /// The fencing token that the forced release reserved. `None` if others still hold the lock, or
-    /// the store has no fencing.
+    /// The fencing token that the forced release reserved. `None` if others still hold the lock, if
+    /// the store has no fencing, and after a revocation.
     pub fencing: Option<FencingToken>,
 }
 

@@ -22,8 +22,9 @@ use crate::types::key::LockKey;
 ///
 /// Use it only in tools that people run, such as `fencelock release --force`.
 ///
-/// **Warning:** the old holder relies on its lock until its next renewal, so the next holder may
-/// run at the same time. Only fencing tokens keep their writes in order.
+/// **Warning:** after a forced release, the old holder relies on its lock until its next renewal,
+/// so the next holder may run at the same time. If it may be alive, [revoke](Self::revoke) its
+/// lock instead.
 #[async_trait]
 pub trait ForceRelease: LockBackend {
     /// Deletes the entry of `key` for any owner, wakes waiters, and returns the former holder;
@@ -80,6 +81,50 @@ pub trait ForceRelease: LockBackend {
     ) -> Result<ForceOutcome, BackendError> {
         let _ = (key, condition);
         let what = "releasing a lock by its label or its fencing token";
+        Err(BackendError::new(BackendErrorKind::Unsupported, what))
+    }
+
+    /// Takes `key` from the holders that match `condition`, without an overlap. The next renewal of
+    /// such a holder fails, so its work is cancelled with [`Lost`](crate::LockError::Lost). Its
+    /// entry stays until it expires, so no other client takes its place before its deadline.
+    ///
+    /// [`ForceOutcome::Released`] has these holders with their remaining times, and no token.
+    /// Do not revoke a lock that is only kept, as by `keep_for`: it has no holder to stop.
+    ///
+    /// 1. Replaces each matching owner with [`Owner::revoked`](crate::Owner::revoked), and keeps
+    ///    the expiry, in one atomic step. Reading the remaining time first is wrong, because a
+    ///    renewal can arrive in between. `revoking::a_revocation_keeps_the_last_renewal`,
+    ///    `revoking::a_revocation_marks_the_label`,
+    ///    `revoking::the_next_holder_starts_after_the_deadline_of_a_revoked_one`
+    /// 2. The other holders keep their entries. `revoking::a_revocation_leaves_the_other_readers`
+    ///
+    /// ```
+    /// # use lock_core::backend::force::ForceCondition;
+    /// # use lock_core::{BackendError, ForceRelease, LockKey};
+    /// async fn stop_payment(store: &dyn ForceRelease, key: &LockKey) -> Result<(), BackendError> {
+    ///     let outcome = store.revoke(key, &ForceCondition::new().with_label("web-1")).await?;
+    ///     println!("{outcome:?}");
+    ///     Ok(())
+    /// }
+    /// ```
+    ///
+    /// # Errors
+    ///
+    /// [`Unsupported`](crate::BackendErrorKind::Unsupported) if the store cannot do it, which is
+    /// the default, or if another library holds the lock. Otherwise those of
+    /// [`force_release_if`](Self::force_release_if).
+    ///
+    /// # Cancel safety
+    ///
+    /// If the future is dropped, the holders may or may not have been revoked. The lock is never
+    /// freed early.
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let _ = (key, condition);
+        let what = "revoking a lock";
         Err(BackendError::new(BackendErrorKind::Unsupported, what))
     }
 

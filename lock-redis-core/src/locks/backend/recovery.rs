@@ -112,6 +112,7 @@ impl Backend {
         let fence = self.fence(key)?;
         let keys = [key.as_str(), &fence];
         let [earliest_end, latest_end] = server.clock_at(request.end).map(milliseconds);
+        let revoked_owner = request.owner.revoked();
         let args = [
             request.owner.expose(),
             &request.token.to_string(),
@@ -120,6 +121,7 @@ impl Backend {
             &latest_end,
             &self.counter_ttl(Duration::ZERO),
             if request.only_asks { "ask" } else { "" },
+            revoked_owner.expose(),
         ];
         let call = Request::script(&scripts::RECLAIM, &keys, &args, Resend::Never);
         let reply = server.run(&call).await.map_err(failed)?;

@@ -93,7 +93,15 @@ impl ForceRelease for Backend {
         key: &LockKey,
         condition: &ForceCondition,
     ) -> Result<ForceOutcome, BackendError> {
-        self.force_if(key, condition).await
+        self.force_if(key, condition, Removal::Delete).await
+    }
+
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        self.force_if(key, condition, Removal::Revoke).await
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {

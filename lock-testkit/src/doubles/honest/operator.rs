@@ -3,6 +3,7 @@
 use lock_core::backend::force::{
     Age, ForceCondition, ForceOutcome, ForcedHolders, HolderDetails, LockDetails, WaiterDetails,
 };
+use lock_core::{Holder, Owner};
 
 use super::{Honest, StoredEntry};
 
@@ -26,10 +27,7 @@ impl Honest {
         let Some(longest) = self.inspect(key) else {
             return ForceOutcome::Free;
         };
-        let all = self.living(key).into_iter();
-        let all = all.map(|kept| (kept.owner.clone(), self.holder(kept)));
-        let (owners, holders): (Vec<_>, Vec<_>) =
-            all.filter(|(_, holder)| condition.matches(holder)).unzip();
+        let (owners, holders) = self.matching(key, condition);
         if holders.is_empty() {
             return ForceOutcome::NoMatch(longest);
         }
@@ -40,5 +38,29 @@ impl Honest {
         let reserved = (others == 0).then(|| self.reserve(1).fencing).flatten();
         let fencing = reserved.map(|range| range.first());
         ForceOutcome::Released(ForcedHolders::new(holders, others, fencing))
+    }
+
+    /// See [`lock_core::ForceRelease::revoke`].
+    pub fn revoke(&mut self, key: &str, condition: &ForceCondition) -> ForceOutcome {
+        let Some(longest) = self.inspect(key) else {
+            return ForceOutcome::Free;
+        };
+        let (owners, holders) = self.matching(key, condition);
+        if holders.is_empty() {
+            return ForceOutcome::NoMatch(longest);
+        }
+        for kept in self.kept.get_mut(key).into_iter().flatten() {
+            if owners.contains(&kept.owner) {
+                kept.owner = kept.owner.revoked();
+            }
+        }
+        let others = self.living(key).len().saturating_sub(holders.len());
+        ForceOutcome::Released(ForcedHolders::new(holders, others, None))
+    }
+
+    fn matching(&self, key: &str, condition: &ForceCondition) -> (Vec<Owner>, Vec<Holder>) {
+        let all = self.living(key).into_iter();
+        let all = all.map(|kept| (kept.owner.clone(), self.holder(kept)));
+        all.filter(|(_, holder)| condition.matches(holder)).unzip()
     }
 }

@@ -176,6 +176,14 @@ impl ForceRelease for HonestStore {
         Ok(outcome)
     }
 
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        Ok(self.state().model.revoke(key.as_str(), condition))
+    }
+
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {
         Ok(self.state().model.details(key.as_str()))
     }

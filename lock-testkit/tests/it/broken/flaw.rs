@@ -169,6 +169,10 @@ pub(crate) enum Flaw {
     ForceGivesNoTokenWithACondition,
     ForceSendsNoWakeUpsWithACondition,
     ForceIgnoresTheLabel,
+    // revoking
+    RevokeDeletes,
+    RevokeReadsThenWrites,
+    RevokeIgnoresTheLabel,
     // past loss
     DoubtsLateReleases,
 }

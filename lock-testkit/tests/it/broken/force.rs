@@ -6,8 +6,9 @@ use async_trait::async_trait;
 use lock_core::backend::force::{Age, ForceCondition, ForceOutcome, LockDetails};
 use lock_core::{
     BackendError, BackendErrorKind, FencingToken, ForceRelease, Forced, Holder, LockBackend,
-    LockKey,
+    LockKey, Renew, RenewRequest,
 };
+use tokio::time::sleep;
 
 use super::{Broken, Flaw};
 
@@ -105,6 +106,36 @@ impl ForceRelease for Broken {
             forced.fencing = None;
         }
         Ok(outcome)
+    }
+
+    async fn revoke(
+        &self,
+        key: &LockKey,
+        condition: &ForceCondition,
+    ) -> Result<ForceOutcome, BackendError> {
+        let key = self.stored_key(key).await?;
+        let store = self.honest.inner();
+        match self.flaw {
+            Flaw::RevokeDeletes => store.force_release_if(&key, condition).await,
+            Flaw::RevokeIgnoresTheLabel => store.revoke(&key, &ForceCondition::new()).await,
+            Flaw::RevokeReadsThenWrites => {
+                let read = self.entry(&key);
+                sleep(Duration::from_millis(5)).await;
+                let outcome = store.revoke(&key, condition).await;
+                if let Some(read) = read {
+                    let owner = read.owner.revoked();
+                    let write = [RenewRequest::new(
+                        &key,
+                        &owner,
+                        read.remaining,
+                        Renew::Exactly,
+                    )];
+                    store.renew(&write).await;
+                }
+                outcome
+            }
+            _ => store.revoke(&key, condition).await,
+        }
     }
 
     async fn details(&self, key: &LockKey) -> Result<LockDetails, BackendError> {

@@ -209,6 +209,10 @@ renewal::renewing_after_a_takeover_leaves_the_new_holder_alone | RenewsForStrang
 renewal::renewing_after_an_eviction_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_the_end_does_not_resurrect | RecreatesOnRenewal | left: Held & right: Absent
 renewal::renewing_after_the_end_does_not_resurrect | RenewsWhatHasEnded | left: Held & right: Absent
+revoking::a_revocation_keeps_the_last_renewal | RevokeReadsThenWrites | the entry lasts
+revoking::a_revocation_leaves_the_other_readers | RevokeIgnoresTheLabel | another reader was revoked too
+revoking::a_revocation_marks_the_label | RevokeIgnoresTheLabel | another label matches
+revoking::the_next_holder_starts_after_the_deadline_of_a_revoked_one | RevokeDeletes | the lock was free after
 scale::random_faults_give_no_overlap_and_leave_nothing_behind | LeaksMemory | memory keeps growing
 scale::cut_connections_give_no_overlap_and_leave_nothing_behind | LeaksMemory | memory keeps growing
 scale::many_locks_are_held_at_once | ForgetsOneOfMany | one of many is lost

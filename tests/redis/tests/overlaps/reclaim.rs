@@ -4,7 +4,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::SystemTime;
 
 use futures_util::future::join_all;
-use lock_core::backend::ReclaimRequest;
+use lock_core::backend::force::ForceCondition;
+use lock_core::backend::{ReclaimRequest, UNLIMITED};
 use lock_core::{FencingToken, ForceRelease, LossReason, Per, Period};
 use lock_testkit::tcp_proxy::TcpProxy;
 use tokio::sync::watch;
@@ -262,6 +263,28 @@ async fn a_deletion_is_final_also_during_a_pause() {
         assert!(guard.extend(SECOND).await.unwrap_err().is_lost());
         assert!(!exists(&server, "lock:k"));
     }
+}
+
+/// The lock has room and the same token, so only the revoked entry shows what has happened.
+#[tokio::test]
+async fn a_revoked_reader_cannot_reclaim() {
+    let mut server = RedisServer::start();
+    let backend = pausing_at(server.url());
+    let key = prefixed("k");
+    let reader = owner();
+    let token = take(&backend, &key, &reader).await.last();
+    let confirmed = Moment::now();
+    server.restart_empty();
+    let reclaim = async || {
+        let end = Moment::now().after(60 * SECOND);
+        let mut request = ReclaimRequest::new(&key, &reader, token, confirmed, end);
+        request.at_most = UNLIMITED;
+        backend.reclaim(request).await
+    };
+    let is_held = async || matches!(reclaim().await, Ok(Ownership::Held));
+    eventually("the entry is back", is_held).await;
+    backend.revoke(&key, &ForceCondition::new()).await.unwrap();
+    assert_eq!(reclaim().await.unwrap(), Ownership::Taken);
 }
 
 /// Each request is one that lock-core would not send, or that the network has delayed.

@@ -31,6 +31,21 @@ pub(super) const MENDING: &[Row] = &[
         &["each_holder::force_with_a_label_leaves_the_other_holders"],
     ),
     (
+        RevokeDeletes,
+        &["revoking::the_next_holder_starts_after_the_deadline_of_a_revoked_one"],
+    ),
+    (
+        RevokeReadsThenWrites,
+        &["revoking::a_revocation_keeps_the_last_renewal"],
+    ),
+    (
+        RevokeIgnoresTheLabel,
+        &[
+            "revoking::a_revocation_marks_the_label",
+            "revoking::a_revocation_leaves_the_other_readers",
+        ],
+    ),
+    (
         DoubtsLateReleases,
         &["past_loss::run_reports_a_loss_after_other_holders_came_and_went"],
     ),
