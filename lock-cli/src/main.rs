@@ -25,7 +25,7 @@ mod supervisor;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
-use commands::{check, init, inspect, jobs, manual, release, watch};
+use commands::{check, init, inspect, jobs, manual, release, revoke, watch};
 use failure::Failure;
 use log::print_error;
 use options::args::{Arguments, Task};
@@ -107,6 +107,7 @@ fn start(Arguments { task, verbose }: Arguments) -> Result<u8, Failure> {
             Task::Jobs(args) => jobs::jobs(&args).await,
             Task::Check(check) => check::check(&check).await,
             Task::Init(store) => init::init(&store).await,
+            Task::Revoke(args) => revoke::revoke(&args).await,
             Task::Release(release) => release::release(&release).await,
             Task::Completions { shell } => manual::completions(shell),
             Task::Man { directory } => manual::man(directory.as_deref()),

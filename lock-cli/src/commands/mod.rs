@@ -10,6 +10,7 @@ pub(crate) mod manual;
 mod pause;
 pub(crate) mod release;
 mod report;
+pub(crate) mod revoke;
 #[cfg(unix)]
 pub(crate) mod run;
 mod table;

@@ -212,7 +212,7 @@ fn failure(key: &LockKey, error: BackendError) -> Failure {
 
 /// Describes a holder with the number that `--if-token` compares: the highest token of its grant.
 /// The store does not report whether the grant has other tokens.
-fn describe_holder(holder: &Holder) -> String {
+pub(super) fn describe_holder(holder: &Holder) -> String {
     let text = describe(Some(&holder.clone().with_fencing(None)));
     match holder.fencing {
         Some(token) => format!("{text}, highest fencing token {token}"),

@@ -77,7 +77,10 @@ pub(crate) enum Task {
     /// Print the latest results of --once-per jobs, and whether a job is overdue
     #[command(after_long_help = help::JOBS)]
     Jobs(Jobs),
-    /// Release another client's lock, for operators: requires --force
+    /// Take a lock from its holder without an overlap, for operators
+    #[command(after_long_help = help::REVOKE)]
+    Revoke(Revoke),
+    /// Release the lock of a dead holder immediately, for operators: requires --force
     #[command(after_long_help = help::RELEASE)]
     Release(Release),
     /// Check the connection, the permissions and the store's settings, and suggest fixes
@@ -195,6 +198,24 @@ pub(crate) struct Check {
     /// Print a JSON object for each check, one on each line
     #[arg(long)]
     pub(crate) json: bool,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct Revoke {
+    #[command(flatten)]
+    pub(crate) lock: LockArgs,
+
+    /// Revoke only the holders with exactly this label, such as one holder of a semaphore
+    #[arg(long, value_name = "TEXT", value_parser = NonEmptyStringValueParser::new())]
+    pub(crate) label: Option<String>,
+
+    /// Revoke only if the lock still has this fencing token, which `status` and `list` print
+    #[arg(long, value_name = "N")]
+    pub(crate) if_token: Option<u64>,
+
+    /// Exit without waiting until the revoked entries have expired
+    #[arg(long)]
+    pub(crate) no_wait: bool,
 }
 
 #[derive(Debug, Args)]

@@ -470,6 +470,19 @@ for INFO. No check can see etcd's election timeout or Redis's appendfsync.
 With --json, each line has the fields topic, verdict, text, advice and server. The server is null
 except on a quorum.";
 
+pub(crate) const REVOKE: &str = "\
+The holder's next renewal fails, so its work is cancelled, and `fencelock run` terminates its
+command. A leader becomes a candidate again. The holder's entry stays until it expires, so no other
+client takes its place before its deadline. Until then, `status` shows the label with `(revoked)` in
+front of it.
+
+The command prints how long that takes, and waits for it. Stopping the command does not free the
+lock any sooner. If the lock is held, but no holder matches --label or --if-token, the exit code
+is 75.
+
+A quorum, the lock of another library, and a lock that is only kept after its work, as by --every,
+cannot be revoked. Use `fencelock release --force` for those.";
+
 pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's
 and prints it. A resource that has seen this token rejects later writes from the old holder.
@@ -496,4 +509,4 @@ For a quorum, list all of its servers, because the holder restores a single miss
 majority must respond. There is no fencing token, so use --label.
 
 Warning: The old holder notices the loss at its next renewal. Until then it continues to work, even
-if another client takes the lock. Use this only if the holder is known to be dead or stuck.";
+if another client takes the lock. Unless the holder is known to be dead, use `fencelock revoke`.";

@@ -53,6 +53,7 @@ mod recovery_pause;
 mod released;
 #[cfg(feature = "postgres")]
 mod requests;
+mod revoke;
 mod run;
 mod set_ups;
 mod shared;
