@@ -15,6 +15,7 @@ use lock_core::backend::{
 };
 
 use super::Backend;
+use crate::locks::force::Removal;
 
 #[async_trait]
 impl LockBackend for Backend {
