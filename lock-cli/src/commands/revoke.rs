@@ -60,8 +60,8 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
     Ok(0)
 }
 
-/// A lock that the library has kept leaves no note. But no holder's entry lasts much longer than the
-/// longest ttl.
+/// A lock that the library has kept leaves no note. But no holder's entry lasts much longer than
+/// the longest ttl.
 async fn is_only_kept(store: &Store, key: &LockKey) -> Result<bool, Failure> {
     let lock = store.locks().with_prefix(key.prefix()).lock(key.name());
     let remaining = lock.status().await?.and_then(|holder| holder.remaining);
