@@ -30,7 +30,7 @@ pub fn router(locks: Arc<dyn LockProvider>) -> Router {
 
 /// Pays an order, unless another request is paying it.
 async fn pay(State(shop): State<Shop>, Path(order): Path<u64>) -> StatusCode {
-    let lock = shop.locks.create_lock(payment_lock(order));
+    let lock = shop.locks.lock(payment_lock(order));
     let guard = match lock.try_acquire().await {
         Ok(guard) => guard,
         Err(error) => return status_of(&error),

@@ -44,14 +44,14 @@ async fn work() -> &'static str {
 
 async fn process_payment(State(locks): Provider, Path(id): Path<u64>) -> Reply {
     let spec = LockSpec::new(("payment", id)).with_ttl(10 * SECOND);
-    let guard = locks.create_lock(spec).try_acquire().await?;
+    let guard = locks.lock(spec).try_acquire().await?;
     Ok(guard.spawn(async |_guard| work().await).await?)
 }
 
 async fn decrease_stock(State(locks): Provider, Path(id): Path<u64>) -> Reply {
     let retry = RetryPolicy::every(SECOND / 10).max_retries(5);
-    let lock = locks.create_lock(LockSpec::new(("stock", id)).with_retry(retry));
-    lock.with(async |_guard| Ok(work().await)).await
+    let spec = LockSpec::new(("stock", id)).with_retry(retry);
+    locks.with(spec, async |_guard| Ok(work().await)).await
 }
 
 async fn refresh_cache(State(locks): Provider, Path(id): Path<u64>) -> Reply {

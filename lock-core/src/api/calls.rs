@@ -31,7 +31,7 @@ pub(super) fn never_fails<T>(_output: &T) -> bool {
 /// `$set_up` creates the variable `$receiver` from the `Locks` called `locks`.
 macro_rules! closure_calls {
     (
-        $vis:vis fn(&$this:ident $(, $name:ident)?) -> $Guard:ident { $lock:expr }
+        $vis:vis fn(&$this:ident $(, $name:ident: $Name:ty)?) -> $Guard:ident { $lock:expr }
         example($receiver:ident, $set_up:literal)
     ) => {
         /// Acquires the lock, runs `body` with its guard, and releases the lock. If the lock is
@@ -53,7 +53,7 @@ macro_rules! closure_calls {
         )]
         $vis async fn run<T, F>(
             &$this,
-            $($name: impl $crate::LockName,)?
+            $($name: $Name,)?
             body: F,
         ) -> Result<T, $crate::LockError>
         where
@@ -84,7 +84,7 @@ macro_rules! closure_calls {
         )]
         $vis async fn try_run<T, F>(
             &$this,
-            $($name: impl $crate::LockName,)?
+            $($name: $Name,)?
             body: F,
         ) -> Result<T, $crate::LockError>
         where
@@ -115,7 +115,7 @@ macro_rules! closure_calls {
         )]
         $vis async fn with<T, E, F>(
             &$this,
-            $($name: impl $crate::LockName,)?
+            $($name: $Name,)?
             body: F,
         ) -> Result<T, E>
         where
@@ -145,7 +145,7 @@ macro_rules! closure_calls {
         )]
         $vis async fn try_with<T, E, F>(
             &$this,
-            $($name: impl $crate::LockName,)?
+            $($name: $Name,)?
             body: F,
         ) -> Result<T, E>
         where

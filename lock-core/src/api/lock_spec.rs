@@ -22,10 +22,10 @@ use crate::types::name::{LockName, NameWriter};
 /// # async fn main(locks: lock_core::Locks) -> Result<(), LockError> {
 /// # let provider: &dyn LockProvider = &locks;
 /// let spec = LockSpec::new("export").permits(3).with_wait(Duration::from_secs(5));
-/// provider.create_lock(spec).run(async |_guard| println!("exporting")).await?;
+/// provider.run(spec, async |_guard| println!("exporting")).await?;
 /// # Ok(()) }
 /// ```
-// It must not implement `LockName`: `provider.lock(spec)` would compile, and ignore the options.
+// It must not implement `LockName`: `Locks::lock(spec)` would compile, and ignore the options.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LockSpec {
     pub(super) name: WrittenName,
@@ -117,6 +117,12 @@ impl LockSpec {
     #[must_use]
     pub fn wait(&self) -> Option<Duration> {
         self.options.wait()
+    }
+}
+
+impl<N: LockName> From<N> for LockSpec {
+    fn from(name: N) -> Self {
+        Self::new(name)
     }
 }
 

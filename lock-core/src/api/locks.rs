@@ -78,7 +78,7 @@ impl Locks {
     }
 
     closure_calls! {
-        pub fn(&self, name) -> LockGuard { self.lock(name) }
+        pub fn(&self, name: impl LockName) -> LockGuard { self.lock(name) }
         example(locks, "")
     }
 

@@ -8,7 +8,6 @@ use crate::api::guard::LockGuard;
 use crate::api::lock::Lock;
 use crate::api::lock_spec::LockSpec;
 use crate::api::locks::Locks;
-use crate::types::name::LockName;
 
 /// Creates locks by name. A service that holds an `Arc<dyn LockProvider>` can be tested with a
 /// mock.
@@ -29,7 +28,8 @@ use crate::types::name::LockName;
 /// ```
 ///
 /// A `dyn LockProvider` has [`lock`](#method.lock), [`run`](#method.run) and the other closure
-/// calls. For a generic type or a mock, import [`LockProviderExt`]. They all call `create_lock`.
+/// calls. For a generic type or a mock, import [`LockProviderExt`]. They all call `create_lock`,
+/// and take a name or a [`LockSpec`], which is a name with options.
 ///
 /// A wrapper passes the [`LockSpec`] on, and can wrap the [`Lock`] that it gets. This one cancels a
 /// report after ten minutes:
@@ -63,16 +63,17 @@ pub trait LockProvider: Debug + Send + Sync {
 
 // A generic method cannot be part of a trait object, so it is defined on the object's type.
 impl dyn LockProvider + '_ {
-    /// Creates the lock called `name` with the provider's options, like [`Locks::lock`]. This is
-    /// short for `create_lock(LockSpec::new(name))`. The lock cannot be configured afterwards, so
-    /// use a [`LockSpec`] to give it options.
+    /// Creates the lock called `name` with the provider's options, like [`Locks::lock`].
+    ///
+    /// The lock has no setters such as `with_ttl`. To give it options, pass a [`LockSpec`] in place
+    /// of the name: `provider.lock(LockSpec::new("report").with_ttl(ttl))`.
     #[must_use]
-    pub fn lock(&self, name: impl LockName) -> Arc<dyn Lock> {
+    pub fn lock(&self, name: impl Into<LockSpec>) -> Arc<dyn Lock> {
         LockProviderExt::lock(self, name)
     }
 
     closure_calls! {
-        pub fn(&self, name) -> LockGuard { self.lock(name) }
+        pub fn(&self, name: impl Into<LockSpec>) -> LockGuard { self.lock(name) }
         example(provider, "let provider: &dyn LockProvider = &locks;")
     }
 }
@@ -96,14 +97,14 @@ impl dyn LockProvider + '_ {
 #[expect(async_fn_in_trait, reason = "callers see the one implementation")]
 pub trait LockProviderExt: LockProvider {
     /// Creates the lock called `name` with the provider's options, like [`Locks::lock`]. To give it
-    /// options, pass a [`LockSpec`] to [`create_lock`](LockProvider::create_lock).
+    /// options, pass a [`LockSpec`] in place of the name.
     #[must_use]
-    fn lock(&self, name: impl LockName) -> Arc<dyn Lock> {
-        self.create_lock(LockSpec::new(name))
+    fn lock(&self, name: impl Into<LockSpec>) -> Arc<dyn Lock> {
+        self.create_lock(name.into())
     }
 
     closure_calls! {
-        fn(&self, name) -> LockGuard { self.lock(name) }
+        fn(&self, name: impl Into<LockSpec>) -> LockGuard { self.lock(name) }
         example(
             provider,
             "let provider: std::sync::Arc<dyn LockProvider> = std::sync::Arc::new(locks);"

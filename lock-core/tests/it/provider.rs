@@ -201,3 +201,15 @@ async fn the_traits_do_not_change_what_a_call_on_a_concrete_type_means() {
     let lock: Arc<DistributedLock> = Arc::new(locks.lock("k"));
     assert_eq!(lock.run(async |_| 7).await.unwrap(), 7);
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_calls_of_a_provider_apply_a_spec() {
+    let locks = Locks::new(lock_testkit::HonestStore::default());
+    let provider: &dyn LockProvider = &locks;
+    let spec = || LockSpec::new("export").permits(2).with_label("web-1");
+    let _first = provider.lock(spec()).try_acquire().await.unwrap();
+    let read_holder = async |_: &_| locks.lock("export").status().await.unwrap().unwrap();
+    let holder = provider.try_run(spec(), read_holder).await.unwrap();
+    assert_eq!(holder.label.as_deref(), Some("web-1"));
+    assert_eq!(holder.others, 1);
+}
