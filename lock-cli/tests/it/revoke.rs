@@ -16,7 +16,11 @@ fn the_command_of_a_revoked_holder_ends_before_the_next_one_starts() {
         operator.sees("revoke --key k --label web", 75, &["not revoked", "web1"]);
         operator.sees("revoke --key k --if-token 1", 75, &["not revoked"]);
         let words = format!("revoke --key k --label web1 --if-token {token} --no-wait");
-        operator.sees(&words, 0, &["revoked k", "web1", "takes its place for"]);
+        operator.sees(
+            &words,
+            0,
+            &[r#"revoked "k""#, "web1", "takes its place for"],
+        );
         operator.sees("status --key k", 0, &[r#"held by "(revoked) web1""#]);
         assert_eq!(holder.code(), 79);
         assert!(!operator.stage.path("web2").exists());
@@ -42,7 +46,7 @@ fn a_revoked_leader_becomes_a_candidate_again() {
 #[test]
 fn a_lock_without_a_holder_of_ours_is_left_alone() {
     let operator = Operator::on_redis();
-    operator.sees("revoke --key k", 0, &["k was free"]);
+    operator.sees("revoke --key k", 0, &[r#""k" was free"#]);
     assert_eq!(code(operator.stage.run("--every 1h", "true")), 0);
     operator.sees("revoke --key k", 64, &["only kept", "release --force"]);
     operator
