@@ -15,8 +15,8 @@ use super::force::operator;
 use super::mending::{details, with_label};
 use super::shared::join;
 use super::{
-    BOUND, HOLD, LEASE, MILLISECOND, assert_lasts, hold, inspect, key, labelled, locks, loss,
-    owner, refused, release, renew, renewed, take, unrenewed,
+    BOUND, HOLD, LEASE, MILLISECOND, assert_lasts, hold, inspect, is_paused, key, labelled, locks,
+    loss, owner, refused, release, remaining, renew, renewed, resolution, take, unrenewed,
 };
 use crate::fixture::Fixture;
 use crate::skip::not_applicable;
@@ -76,7 +76,7 @@ pub async fn a_revocation_keeps_the_last_renewal<F: Fixture>(fixture: F) {
         };
         tokio::join!(renewals, revocation);
         let left = inspect(&client, &key).await.and_then(|it| it.remaining);
-        let least = ttl.saturating_sub(asked.elapsed() + super::resolution(&fixture));
+        let least = ttl.saturating_sub(asked.elapsed() + resolution(&fixture));
         assert!(
             left >= Some(least),
             "the entry lasts {left:?}, not {least:?}"
@@ -87,7 +87,8 @@ pub async fn a_revocation_keeps_the_last_renewal<F: Fixture>(fixture: F) {
 }
 
 /// The entry gets the label of [`Owner::revoked`](lock_core::Owner::revoked), also if the old one
-/// is missing or too long. A second revocation and the holder's release change nothing.
+/// is missing or too long. It lasts no longer than before. A second revocation and the holder's
+/// release change nothing.
 pub async fn a_revocation_marks_the_label<F: Fixture>(fixture: F) {
     let (operator, client) = (operator(&fixture).await, fixture.client().await);
     let all = ForceCondition::new();
@@ -102,6 +103,10 @@ pub async fn a_revocation_marks_the_label<F: Fixture>(fixture: F) {
         assert_eq!(revoke(&*operator, &key, &all).await, ForceOutcome::Free);
         let asked = Moment::now();
         take(&fixture, &client, &key, &me, HOLD).await;
+        if is_paused(&fixture) {
+            sleep(HOLD / 2).await;
+        }
+        let before = remaining(&client, &key).await;
         let spared = revoke(&*operator, &key, &with_label("web")).await;
         assert_matches!(spared, ForceOutcome::NoMatch(_), "another label matches");
         let first = revoked(&*operator, &key, &all).await;
@@ -115,6 +120,11 @@ pub async fn a_revocation_marks_the_label<F: Fixture>(fixture: F) {
         assert_eq!(holder.label, Some(expected));
         assert_eq!(holder.label.as_deref(), me.revoked().label());
         assert_lasts(&fixture, &client, &key, HOLD, asked).await;
+        let after = remaining(&client, &key).await;
+        assert!(
+            after <= before + resolution(&fixture),
+            "the entry had {before:?}, and now lasts {after:?}"
+        );
     }
 }
 
