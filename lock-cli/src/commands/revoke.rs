@@ -41,7 +41,10 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
         _ => error.into(),
     })?;
     let holders = match outcome {
-        ForceOutcome::Free => return print_line(&format!("{key} was free")).map(|()| 0),
+        ForceOutcome::Free => {
+            ensure_unblocked(&*server, &key).await?;
+            return print_line(&format!("{key} was free")).map(|()| 0);
+        }
         ForceOutcome::NoMatch(holder) => return Err(no_match(&key, &holder)),
         ForceOutcome::Released(revoked) => revoked.holders,
     };
@@ -56,6 +59,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
     if !args.no_wait {
         wait_for_expiry(&*server, &key).await?;
         print_line("the revoked entries have expired")?;
+        ensure_unblocked(&*server, &key).await?;
     }
     Ok(0)
 }
@@ -90,6 +94,17 @@ async fn wait_for_expiry(server: &dyn ForceRelease, key: &LockKey) -> Result<(),
             None => return Ok(()),
         }
     }
+}
+
+/// Fails if the lock stays busy without an entry, as it does for a transaction that has checked it.
+async fn ensure_unblocked(server: &dyn ForceRelease, key: &LockKey) -> Result<(), Failure> {
+    let holder = server.inspect(key).await?;
+    let Some(blocker) = holder.as_ref().and_then(Holder::blocker) else {
+        return Ok(());
+    };
+    let message =
+        format!("{key} is blocked by {blocker}: use `release --force --end-transaction` to end it");
+    Err(Failure::new(exit::BUSY, message))
 }
 
 fn longest(holders: &[Holder]) -> Option<Duration> {

@@ -477,11 +477,12 @@ client takes its place before its deadline. Until then, `status` shows the label
 front of it.
 
 The command prints how long that takes, and waits for it. Stopping the command does not free the
-lock any sooner. If the lock is held, but no holder matches --label or --if-token, the exit code
-is 75.
+lock any sooner. The exit code is 75 if no holder matches --label or --if-token, or if a transaction
+still blocks the lock.
 
-A quorum, the lock of another library, and a lock that is only kept after its work, as by --every,
-cannot be revoked. Use `fencelock release --force` for those.";
+For a quorum, the lock of another library, and a lock that is only kept after its work, use
+`fencelock release --force`. The command rejects a lock that --every has kept. It cannot recognize
+one that a service keeps for less than a day, and would only wait for its end.";
 
 pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's

@@ -126,6 +126,7 @@ fn a_transaction_that_blocks_a_lock_is_shown_and_ended_only_on_request() {
     let again = tool("release --force --key k");
     assert!(!again.1.contains("free"), "{again:?}");
     assert_said(again, 75, named);
+    assert_said(tool("revoke --key k"), 75, named);
     assert_said(tool("status --key k"), 0, "held by a transaction");
     assert_said(
         tool("status --key k --json"),
