@@ -28,10 +28,10 @@ Examples:
     fencelock status --key deploy
     fencelock watch --key deploy
 
-  Find a stuck lock, see its holders and waiters, and release it if it still has that token:
+  Find a stuck lock, see its holders and waiters, and revoke it if it still has that token:
     fencelock list --table
     fencelock status --all --key deploy
-    fencelock release --force --key deploy --if-token 1798000000667999
+    fencelock revoke --key deploy --if-token 1798000000667999
 
   Find out why locks do not work:
     fencelock check
