@@ -80,9 +80,9 @@ impl Owner {
     ///
     /// # Errors
     ///
-    /// [`LockError::Invalid`] if the label is empty, too long or has control characters;
-    /// [`LockError::Entropy`] if the random source of the operating system fails. There is no
-    /// fallback.
+    /// [`LockError::Invalid`] if the label is empty, too long, has control characters or begins
+    /// with `(revoked)`; [`LockError::Entropy`] if the random source of the operating system fails.
+    /// There is no fallback.
     pub fn fresh(label: Option<&str>) -> Result<Self, LockError> {
         if let Some(label) = label {
             check_label(label)?;
@@ -158,7 +158,7 @@ impl Owner {
             .bytes()
             .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
         let label = label.strip_prefix(':')?;
-        (ours && check_label(label).is_ok()).then_some(label)
+        (ours && is_printable(label)).then_some(label)
     }
 
     /// Hashes a value from a store, for [`Holder::id`](crate::Holder::id). The hash does not reveal
@@ -218,13 +218,21 @@ thread_local! {
     pub(crate) static HAS_NO_RANDOMNESS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
 }
 
-/// Checks that a label can be stored and printed.
+fn is_printable(label: &str) -> bool {
+    (1..=MAX_LABEL_BYTES).contains(&label.len()) && !label.chars().any(char::is_control)
+}
+
+/// Checks that a holder's label can be stored and printed, and does not look revoked.
 pub(crate) fn check_label(label: &str) -> Result<(), LockError> {
-    if label.is_empty() || label.len() > MAX_LABEL_BYTES || label.chars().any(char::is_control) {
+    if !is_printable(label) {
         return Err(LockError::invalid(
             "label",
             format!("use 1 to {MAX_LABEL_BYTES} bytes without control characters"),
         ));
+    }
+    if label.starts_with(REVOKED) {
+        let problem = format!("only the label of a revoked lock may begin with {REVOKED}");
+        return Err(LockError::invalid("label", problem));
     }
     Ok(())
 }
@@ -243,6 +251,16 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
+
+    #[test]
+    fn a_holder_cannot_have_the_label_of_a_revoked_one() {
+        let revoked = Owner::fresh(Some("web-1")).unwrap().revoked();
+        assert_eq!(revoked.label(), Some("(revoked) web-1"));
+        assert_matches!(
+            Owner::fresh(revoked.label()),
+            Err(LockError::Invalid { .. })
+        );
+    }
 
     #[test]
     fn owners_of_many_threads_are_distinct() {
