@@ -89,6 +89,8 @@ struct Subscriber {
     place: Option<i64>,
     /// Whether this is a standby that is far back in its queue.
     is_far_back: AtomicBool,
+    /// Whether it was far back, and has not been woken since it has moved up.
+    has_moved_up: AtomicBool,
     /// Keeps the task alive.
     _listener: Listener,
 }
@@ -155,6 +157,7 @@ impl Listener {
             if subscriber.place == Some(place) {
                 let was_far_back = subscriber.is_far_back.swap(is_far_back, Ordering::Relaxed);
                 if was_far_back && !is_far_back {
+                    subscriber.has_moved_up.store(true, Ordering::Relaxed);
                     self.0.demand_changed.notify_one();
                 }
             }
@@ -172,6 +175,7 @@ impl Listener {
         let subscriber = Subscriber {
             place,
             is_far_back: AtomicBool::new(false),
+            has_moved_up: AtomicBool::new(false),
             _listener: self.clone(),
         };
         // Registered first, so that no release is missed from here on.
@@ -355,16 +359,16 @@ impl Receiver {
             if !self.with_waiters(Waiters::pause_if_idle)? {
                 continue;
             }
-            let has_standbys = !self.subscribers.is_empty();
             connection.execute("UNLISTEN *").await.ok()?;
             while !need_wakeups(&self.subscribers) {
                 self.demand_changed.notified().await;
             }
             connection.execute(&self.listen).await.ok()?;
             self.with_waiters(|waiters| waiters.listening.send_replace(Some(Ok(()))))?;
-            // Only standbys were active during the pause, and may have missed a release.
-            if has_standbys {
-                self.subscribers.wake_all();
+            // Only a standby that has moved up can have missed a release during the pause.
+            for key in self.subscribers.keys() {
+                let has_moved_up = |it: &Subscriber| it.has_moved_up.swap(false, Ordering::Relaxed);
+                self.subscribers.wake_if(&key, has_moved_up);
             }
         }
     }
