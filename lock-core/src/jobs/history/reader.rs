@@ -173,7 +173,7 @@ pub(super) fn event_of(run: &JobRun) -> Option<JobEvent> {
 
 impl DistributedLock {
     /// The last success, the last failure, and the last start or skip of a job with
-    /// [`once_per`](Self::once_per). Takes at most four operation timeouts.
+    /// [`once_per`](Self::once_per). Takes at most five operation timeouts.
     ///
     /// A job writes its history in the background, so the end of a run can appear a few round trips
     /// after its call has returned. A [shutdown](crate::Locks::shutdown) waits for that.

@@ -10,7 +10,7 @@ pub(super) mod writer;
 use std::fmt;
 use std::time::Duration;
 
-use futures_util::future::{join_all, try_join};
+use futures_util::future::join_all;
 
 use crate::api::guard::LockGuard;
 use crate::api::lock::DistributedLock;
@@ -128,7 +128,7 @@ pub(crate) enum Found {
 impl DistributedLock {
     /// The runs of a job with [`once_per`](Self::once_per) that the store knows, oldest first: the
     /// one in progress, and the successes and first failures of this period and the one before.
-    /// Takes at most one operation timeout.
+    /// Takes at most two operation timeouts.
     ///
     /// # Errors
     ///
@@ -151,15 +151,17 @@ impl DistributedLock {
         Ok(self.read_runs().await?.runs)
     }
 
-    /// Reads the lock and the notes of its job concurrently.
+    /// Reads the lock first. A run writes its note before its release, so a run that ends meanwhile
+    /// shows as running or as ended.
     pub(crate) async fn read_runs(&self) -> Result<StoredRuns, LockError> {
-        let mut keys = [USED_UP, FAILED, &[RUNNING]].concat();
+        let holder = self.status().await?;
+        let mut keys = [USED_UP, FAILED].concat();
+        // The `running` marker can outlive the lock by a ttl, so read it only if the lock is held.
+        keys.extend(holder.is_some().then_some(RUNNING));
         // If the key is too long for notes, no job can have run under it.
         keys.retain(|key| self.key.__helper(key).is_some());
-        let (holder, notes) = try_join(self.status(), self.read_notes(&keys)).await?;
+        let notes = self.read_notes(&keys).await?;
         let mut runs: Vec<_> = notes.iter().flatten().filter_map(JobRun::parse).collect();
-        // The `running` marker can outlive the lock by a ttl.
-        runs.retain(|run| run.state != JobState::Running || holder.is_some());
         runs.sort_by_key(|run| {
             let rank = JobState::ALL.iter().position(|state| *state == run.state);
             (run.since.clone(), rank)
