@@ -65,14 +65,15 @@ impl<V> View<V> {
     ) -> Self {
         // Of two concurrent requests, either may have seen the newer version.
         let earlier = previous.filter(|view| span.asked.until(&view.span.answered).is_zero());
+        // A revocation changes the owner, and keeps the time.
         let known_times: HashMap<_, _> = previous
             .into_iter()
             .flat_map(Self::entries)
-            .map(|(entry, time)| ((&entry.owner, &entry.notes.write), *time))
+            .map(|(entry, time)| ((entry.owner.revoked(), &entry.notes.write), *time))
             .collect();
         let known_time = |entry: &StoredEntry| {
             known_times
-                .get(&(&entry.owner, &entry.notes.write))
+                .get(&(entry.owner.revoked(), &entry.notes.write))
                 .copied()
         };
         let time_of = |entry: &StoredEntry| {
