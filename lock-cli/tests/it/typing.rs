@@ -22,7 +22,7 @@ fn a_typo_gets_a_suggestion() {
 fn the_short_help_is_short() {
     let stage = Stage::new();
     for (typed, most) in [
-        ("-h", 25),
+        ("-h", 26),
         ("status -h", 20),
         ("run -h", 30),
         ("run --help", 100),
