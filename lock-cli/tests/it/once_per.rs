@@ -269,6 +269,7 @@ fn a_forced_release_just_before_the_end_of_a_job_is_reported() {
     assert!(code == 79 && said.contains("without the lock"), "{said}");
 }
 
+/// On Redis, only the note of a start needs a renewal.
 #[test]
 fn a_note_that_is_not_prolonged_is_reported_even_to_cron() {
     let (stage, runtime) = (Stage::new(), tokio::runtime::Runtime::new().unwrap());
@@ -279,7 +280,7 @@ fn a_note_that_is_not_prolonged_is_reported_even_to_cron() {
         .always()
         .action(Action::inject("-LOADING wait\r\n"));
     let mut command = stage.run(
-        "--once-per month --busy-code 0 --ttl 9s --hold-at-most 12s",
+        "--once-per month --any-result --busy-code 0 --ttl 9s --hold-at-most 12s",
         "true",
     );
     command.env("LOCK_URL", proxy.url());
