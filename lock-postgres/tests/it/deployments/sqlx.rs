@@ -1,6 +1,7 @@
 //! A backend from a pool of sqlx. This file is compiled once for each version.
 
 use std::assert_matches;
+use std::time::Duration;
 
 use lock_core::{
     BackendErrorKind, ForceRelease as _, LockBackend as _, LockError, Locks, Ownership, Renew,
@@ -43,7 +44,8 @@ async fn locks_work_with_the_hook_of_a_pool_that_is_exhausted() {
     let backend = PostgresBackend::from_sqlx(&pool).unwrap();
     backend.migrate().await.unwrap();
     round_trip(&backend).await;
-    assert_eq!(server.sql("SELECT count(*) FROM locks.fencelock"), "1");
+    let locks = "SELECT count(*) FROM locks.fencelock WHERE key NOT LIKE '%:fencelock:recovery'";
+    assert_eq!(server.sql(locks), "1");
     backend
         .wakeups()
         .unwrap()
@@ -117,6 +119,8 @@ async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each(
     let proxy = TcpProxy::start(server.port());
     let url = format!("postgres://postgres@{}/postgres", proxy.address());
     let backend = PostgresBackend::from_sqlx(&pool(&url)).unwrap();
+    // With a pause, the first attempt of a connection also inspects the server.
+    let backend = backend.with_recovery_pause(Duration::ZERO);
     let (k, me) = (key("k"), owner());
     backend.inspect(&k).await.unwrap();
     let before = proxy.round_trips();
