@@ -127,6 +127,23 @@ async fn a_lost_bell_grants_no_held_lock() {
 }
 
 #[tokio::test]
+async fn a_crash_just_after_a_parked_grant_costs_its_holder_nothing() {
+    let mut it = Parked::start_with("ALTER ROLE postgres SET synchronous_commit = off").await;
+    let former_token = it.holder.fencing_token();
+    it.holder.release().await.unwrap();
+    ring(&it.server, it.bell).await;
+    let guard = it.waiter.await.unwrap().unwrap();
+    it.server.restart();
+    let rival = client_of(&it.server.url()).await;
+    assert!(lock(&rival).try_acquire().await.unwrap_err().is_busy());
+    let holder = rival.inspect(&key("k")).await.unwrap().unwrap();
+    assert_eq!(holder.fencing, guard.fencing_token());
+    assert!(holder.fencing > former_token);
+    eventually("a renewal", async || guard.extend(SECOND).await.is_ok()).await;
+    guard.release().await.unwrap();
+}
+
+#[tokio::test]
 async fn a_parked_grant_waits_for_the_disk_although_synchronous_commit_is_off() {
     let set_up = format!("{RECORD_COMMITS}; ALTER ROLE postgres SET synchronous_commit = off");
     let it = Parked::start_with(&set_up).await;
