@@ -71,6 +71,9 @@ enum Kind {
     },
 }
 
+/// What one request of a batch gets.
+type BatchResult = Result<Batched, BackendError>;
+
 /// The lock and the owner of one request.
 type Member = (LockKey, Owner);
 
@@ -94,12 +97,12 @@ impl Backend {
         (!self.is_native()).then(|| self.batches.open.begin())
     }
 
-    /// Sends an attempt in a batch, if it can be batched.
-    pub(super) async fn attempt_in_batch(
+    /// Adds an attempt to a batch. Returns `None` if it must be sent alone.
+    pub(super) fn join_attempts(
         &self,
         pending: Option<&PendingRequest<'_>>,
         request: &AcquireRequest<'_>,
-    ) -> Result<Batched, BackendError> {
+    ) -> Result<Option<impl Future<Output = BatchResult> + use<>>, BackendError> {
         let is_fast_path = request.at_most == 1
             && request.tokens == 1
             && request.place.is_none()
@@ -107,7 +110,7 @@ impl Backend {
             // The first attempt checks the user's permissions.
             && self.learned.has_permissions.load(Ordering::Relaxed);
         let (Tokens::Clock { counter_lifetime }, true) = (self.tokens, is_fast_path) else {
-            return Ok(Batched::SendAlone);
+            return Ok(None);
         };
         let conditions = self.conditions(request);
         let kind = Kind::Attempt {
@@ -117,31 +120,31 @@ impl Backend {
             pause: self.recovery.pause,
             allows_eviction: conditions.allows_eviction,
         };
-        self.join(pending, kind, request.key, request.owner).await
+        self.join(pending, kind, request.key, request.owner)
     }
 
-    /// Sends a release in a batch, if it can be batched.
-    pub(super) async fn release_in_batch(
+    /// Adds a release to a batch. Returns `None` if it must be sent alone.
+    pub(super) fn join_releases(
         &self,
         pending: Option<&PendingRequest<'_>>,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Batched, BackendError> {
+    ) -> Result<Option<impl Future<Output = BatchResult> + use<>>, BackendError> {
         let publish = self.publish;
         self.join(pending, Kind::Release { publish }, key, owner)
-            .await
     }
 
-    async fn join(
+    /// These functions are not `async`, because each further future would copy the request.
+    fn join(
         &self,
         pending: Option<&PendingRequest<'_>>,
         kind: Kind,
         key: &LockKey,
         owner: &Owner,
-    ) -> Result<Batched, BackendError> {
+    ) -> Result<Option<impl Future<Output = BatchResult> + use<>>, BackendError> {
         let pending = pending.filter(|pending| self.batches.admits(pending));
         let Some(group) = pending.and_then(|_| self.batch_group(key)) else {
-            return Ok(Batched::SendAlone);
+            return Ok(None);
         };
         self.check_key(key)?;
         keys::check_prefix(key)?;
@@ -151,22 +154,12 @@ impl Backend {
             has_queue: self.has_queues(),
         };
         let member = (key.clone(), owner.clone());
-        match self
-            .batches
-            .open
-            .join(common, member, self, Self::send_batch)
-        {
-            Some(response) => response.await,
-            None => Ok(Batched::SendAlone),
-        }
+        let batches = &self.batches.open;
+        Ok(batches.join(common, member, self, Self::send_batch))
     }
 
     /// Returns the result of each of `members`.
-    async fn send_batch(
-        self,
-        common: Common,
-        members: Vec<Member>,
-    ) -> Vec<Result<Batched, BackendError>> {
+    async fn send_batch(self, common: Common, members: Vec<Member>) -> Vec<BatchResult> {
         // An attempt that is sent alone needs no second request if the lock is busy.
         if members.len() == 1 && forced().is_none() {
             return vec![Ok(Batched::SendAlone)];
@@ -186,7 +179,7 @@ impl Backend {
         &self,
         common: Common,
         members: &[Member],
-    ) -> Result<Vec<Result<Batched, BackendError>>, Failure> {
+    ) -> Result<Vec<BatchResult>, Failure> {
         let locks = members.iter().map(|(key, _)| key);
         let keys = locks.clone().map(LockKey::as_str);
         let owners = members.iter().map(|(_, owner)| owner.expose());

@@ -26,37 +26,35 @@ use crate::wakeups::Parking;
 /// A batched request does not talk to the server itself. The futures that do are boxed, because
 /// they are several times larger, and allocators are slow above a kilobyte.
 impl Backend {
-    /// See [`LockBackend::try_acquire`](lock_core::LockBackend::try_acquire).
+    /// Sends an attempt by the cheapest way: as a plain `SET`, in a batch, or alone.
     pub(super) async fn attempt(
         &self,
-        request: AcquireRequest<'_>,
+        request: &AcquireRequest<'_>,
     ) -> Result<Attempt, BackendError> {
-        let attempt = self.send_attempt(request).await?;
-        // All threads read the flag, so write it only once.
-        if !self.learned.has_granted.load(Ordering::Relaxed)
-            && matches!(attempt, Attempt::Granted(_))
-            && !request.key.__is_helper()
-        {
-            self.learned.has_granted.store(true, Ordering::Relaxed);
-        }
-        Ok(attempt)
-    }
-
-    /// Sends an attempt by the cheapest way: as a plain `SET`, in a batch, or alone.
-    async fn send_attempt(&self, request: AcquireRequest<'_>) -> Result<Attempt, BackendError> {
-        if self.can_use_set_nx(&request) && boxed(self.try_set_nx(&request)).await? {
+        if self.can_use_set_nx(request) && boxed(self.try_set_nx(request)).await? {
             return Ok(Attempt::Granted(Grant::default()));
         }
         let pending = self.begin_request();
-        let is_unsettled = match self.attempt_in_batch(pending.as_ref(), &request).await? {
-            Batched::Granted(fencing) => {
-                return self.granted(&request, Grant::new(Some(fencing))).await;
+        let mut is_unsettled = false;
+        if let Some(result) = self.join_attempts(pending.as_ref(), request)? {
+            match result.await? {
+                Batched::Granted(fencing) => {
+                    return self.granted(request, Grant::new(Some(fencing))).await;
+                }
+                Batched::SendAlone => {}
+                Batched::Unsettled => is_unsettled = true,
+                Batched::Released(_) => return Err(unexpected_reply()),
             }
-            Batched::SendAlone => false,
-            Batched::Unsettled => true,
-            Batched::Released(_) => return Err(unexpected_reply()),
-        };
-        boxed(self.try_acquire_alone(&request, is_unsettled)).await
+        }
+        boxed(self.try_acquire_alone(request, is_unsettled)).await
+    }
+
+    /// Records that this client may hold locks from now on.
+    pub(super) fn note_grant(&self, key: &LockKey) {
+        // All threads read the flag, so write it only once.
+        if !self.learned.has_granted.load(Ordering::Relaxed) && !key.__is_helper() {
+            self.learned.has_granted.store(true, Ordering::Relaxed);
+        }
     }
 
     /// Sends an attempt outside a batch. `is_unsettled` means that its batch may have created an
@@ -158,10 +156,12 @@ impl Backend {
         owner: &Owner,
     ) -> Result<Ownership, BackendError> {
         let pending = self.begin_request();
-        match self.release_in_batch(pending.as_ref(), key, owner).await? {
-            Batched::Released(ownership) => return Ok(ownership),
-            Batched::SendAlone => {}
-            Batched::Granted(_) | Batched::Unsettled => return Err(unexpected_reply()),
+        if let Some(result) = self.join_releases(pending.as_ref(), key, owner)? {
+            match result.await? {
+                Batched::Released(ownership) => return Ok(ownership),
+                Batched::SendAlone => {}
+                Batched::Granted(_) | Batched::Unsettled => return Err(unexpected_reply()),
+            }
         }
         let channel = self.channel(key)?;
         if let Some(native) = &self.native {

@@ -20,7 +20,11 @@ use crate::locks::force::Removal;
 #[async_trait]
 impl LockBackend for Backend {
     async fn try_acquire<'a>(&self, request: AcquireRequest<'a>) -> Result<Attempt, BackendError> {
-        self.attempt(request).await
+        let attempt = self.attempt(&request).await;
+        if let Ok(Attempt::Granted(_)) = attempt {
+            self.note_grant(request.key);
+        }
+        attempt
     }
 
     async fn renew<'a>(
