@@ -118,15 +118,17 @@ async fn the_first_attempt_and_release_of_a_connection_take_one_round_trip_each(
     let (server, _) = server_and_client().await;
     let proxy = TcpProxy::start(server.port());
     let url = format!("postgres://postgres@{}/postgres", proxy.address());
-    let backend = PostgresBackend::from_sqlx(&pool(&url)).unwrap();
-    // With a pause, the first attempt of a connection also inspects the server.
-    let backend = backend.with_recovery_pause(Duration::ZERO);
-    let (k, me) = (key("k"), owner());
-    backend.inspect(&k).await.unwrap();
-    let before = proxy.round_trips();
-    take(&backend, &k, &me).await;
-    backend.release(&k, &me).await.unwrap();
-    assert_eq!(proxy.round_trips() - before, 2);
+    let with_defaults = || PostgresBackend::from_sqlx(&pool(&url)).unwrap();
+    let without_pause = with_defaults().with_recovery_pause(Duration::ZERO);
+    // With a recovery pause, the first attempt of a connection also inspects the server.
+    for (backend, round_trips) in [(without_pause, 2), (with_defaults(), 3)] {
+        let (k, me) = (key("k"), owner());
+        backend.inspect(&k).await.unwrap();
+        let before = proxy.round_trips();
+        take(&backend, &k, &me).await;
+        backend.release(&k, &me).await.unwrap();
+        assert_eq!(proxy.round_trips() - before, round_trips);
+    }
 }
 
 #[tokio::test]
