@@ -134,7 +134,10 @@ impl Backend {
         self.join(pending, Kind::Release { publish }, key, owner)
     }
 
-    /// These functions are not `async`, because each further future would copy the request.
+    /// Returns the future of the request's result, or `None` if the request must be sent alone.
+    ///
+    /// This function and its callers are not `async`. Each nested future would store a copy of its
+    /// arguments, which measurably slows down a batched lock.
     fn join(
         &self,
         pending: Option<&PendingRequest<'_>>,
