@@ -52,7 +52,11 @@ impl Parked {
 
     /// Runs the SQL in `set_up` before the waiter connects.
     async fn start_with(set_up: &str) -> Self {
-        let (server, backend) = server_and_client().await;
+        Self::start_on(PostgresServer::start(), set_up).await
+    }
+
+    async fn start_on(server: PostgresServer, set_up: &str) -> Self {
+        let backend = client_of(&server.url()).await;
         server.sql(set_up);
         server.sql(
             "CREATE FUNCTION pg_advisory_xact_lock_shared(int8) RETURNS void SET lock_timeout = 0
@@ -128,7 +132,9 @@ async fn a_lost_bell_grants_no_held_lock() {
 
 #[tokio::test]
 async fn a_crash_just_after_a_parked_grant_costs_its_holder_nothing() {
-    let mut it = Parked::start_with("ALTER ROLE postgres SET synchronous_commit = off").await;
+    // With this delay, the crash undoes a commit that has not waited for the disk.
+    let server = PostgresServer::start_with(&["wal_writer_delay=10s"]);
+    let mut it = Parked::start_on(server, "ALTER ROLE postgres SET synchronous_commit = off").await;
     let former_token = it.holder.fencing_token();
     it.holder.release().await.unwrap();
     ring(&it.server, it.bell).await;
