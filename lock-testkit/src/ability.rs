@@ -1,12 +1,10 @@
-//! Optional features of a store, which a fixture must declare to have them tested.
+//! Optional features of a store.
 
 use lock_core::Capabilities;
 
-/// An optional feature of a store. Declare it in [`Fixture::ALSO`](crate::Fixture::ALSO) to run its
-/// cases.
+/// An optional feature of a store. The kit finds it by itself, and runs its cases.
 ///
-/// Undeclared abilities are not tested, so a fixture keeps passing when a later version of this
-/// crate adds abilities.
+/// A fixture that pins its gaps must declare it in [`Fixture::ALSO`](crate::Fixture::ALSO) instead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Ability {

@@ -63,7 +63,7 @@ pub mod fencing;
 pub mod force;
 pub mod guards;
 pub mod hand_over;
-mod hooks;
+pub(crate) mod hooks;
 pub mod lifecycle;
 pub mod loss;
 pub mod mending;

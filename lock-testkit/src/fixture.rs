@@ -8,6 +8,7 @@ use lock_core::{ForceRelease, LocalHandoff, LockBackend, LockKey};
 use crate::ability::Ability;
 use crate::case::Case;
 use crate::gap::Gap;
+use crate::runner::support::Support;
 
 /// A store under test, and everything that must live as long as the test, such as a server process
 /// or a directory.
@@ -16,12 +17,10 @@ use crate::gap::Gap;
 /// fixtures may share a server, because each case uses its own keys.
 ///
 /// The hooks, such as [`evict`](Self::evict), do to the store what a client cannot do. A hook that
-/// is not implemented returns `false` or `None`. Declare it as a [`Gap`] in [`GAPS`](Self::GAPS),
-/// like everything that the store itself cannot do.
+/// is not implemented returns `false` or `None`, and the cases that need it do not run.
 ///
 /// An embedded store has no server. To restart it, drop what its clients share and open it again.
-/// If nothing is shared, declare [`Gap::Restart`], as well as [`Gap::Stop`], [`Gap::Stall`] and
-/// [`Gap::CutConnections`]: there is no connection that could break.
+/// If nothing is shared, omit [`restart`](Self::restart) and the other hooks that disturb a store.
 ///
 /// The [crate documentation](crate) has an example. For a server on a TCP port, `TcpFixture` is
 /// much shorter.
@@ -36,32 +35,30 @@ pub trait Fixture: Sized + Send + Sync + 'static {
     /// Whether the backend is a `RecordBackend` of lock-record. Default: `false`.
     ///
     /// It then has [`Gap::Order`] and [`Gap::Expire`] in addition to its [`GAPS`](Self::GAPS). By
-    /// default, it also has [`Gap::Wakeups`], a resolution of 500 ms, and all
-    /// [abilities](Self::ALSO).
+    /// default, it also has a resolution of 500 ms, and all [abilities](Self::ALSO).
     ///
     /// | Item | What a record store sets |
     /// |---|---|
-    /// | [`GAPS`](Self::GAPS) | [`Gap::Clock`] among them, if it does not timestamp its writes |
+    /// | [`GAPS`](Self::GAPS) | a list with [`Gap::Clock`], if it does not timestamp its writes and does not call `without_stamps` |
     /// | [`RESOLUTION`](Self::RESOLUTION) | twice the resolution of its timestamps, if that is more than 250 ms |
     /// | [`client`](Self::client) | a margin of zero. In [paused](Self::PAUSED) time, also `with_wall_clock` with a clock that follows that time |
     ///
     /// Also call the backend's `check_contract` in a test.
     const RECORD_STORE: bool = false;
 
-    /// What the store cannot do, and which hooks are missing. Default: nothing.
+    /// Pins what the store cannot do, and which hooks are missing. A case then fails if the store
+    /// loses a capability. A declared gap that does not exist fails too.
     ///
-    /// Cases that need a declared gap are skipped, with a line on stderr and in the
-    /// [`Report`](crate::Report). Everything else is tested. A declared gap that does not exist
-    /// fails too.
-    const GAPS: &'static [Gap] = if Self::RECORD_STORE {
-        &[Gap::Wakeups]
-    } else {
-        &[]
-    };
+    /// By default, the kit derives the gaps from the backend's capabilities, and tries each hook
+    /// once. For that, it starts one fixture as for a case that [disturbs](Case::disturbs) the
+    /// store.
+    const GAPS: &'static [Gap] = &[Gap::__Derived];
 
-    /// The store's optional features, such as shared locks. Default: nothing.
+    /// Pins the store's optional features, such as shared locks. The cases of each [`Ability`] in
+    /// this list run, and fail if the store lacks it. Default: nothing.
     ///
-    /// The cases of an [`Ability`] run only if it is declared here, and fail if the store lacks it.
+    /// Unless the fixture pins its [`GAPS`](Self::GAPS), the kit also tests each ability that it
+    /// finds.
     const ALSO: &'static [Ability] = if Self::RECORD_STORE {
         Ability::ALL
     } else {
@@ -192,18 +189,24 @@ pub trait Fixture: Sized + Send + Sync + 'static {
 }
 
 impl Case {
-    /// The declared gaps of `F` that the case needs. The case is skipped unless this is empty.
+    /// The gaps of `F` that the case needs. The case is skipped unless this is empty. Gaps that the
+    /// kit derives are known once a case has run, or a [`Report`](crate::Report) exists.
     #[must_use]
     pub fn lacks<F: Fixture>(&self) -> Vec<Gap> {
         let is_lacking = |need: &Gap| Constants::of::<F>().has_gap(need);
         self.needs.iter().copied().filter(is_lacking).collect()
     }
 
-    /// Whether `F` declares the ability that the case needs, or the case needs none.
+    /// Whether `F` has the ability that the case needs, or the case needs none.
     pub(crate) fn is_meant_for<F: Fixture>(&self) -> bool {
-        let ability = self.ability();
-        ability.is_none_or(|ability| F::ALSO.contains(&ability))
+        self.ability().is_none_or(has_ability::<F>)
     }
+}
+
+/// Whether `F` declares `ability`, or the kit has found it.
+pub(crate) fn has_ability<F: Fixture>(ability: Ability) -> bool {
+    let found = Support::known::<F>().map_or(&[][..], |support| &support.abilities);
+    F::ALSO.contains(&ability) || found.contains(&ability)
 }
 
 /// The associated constants of a [`Fixture`].
@@ -238,7 +241,7 @@ impl Constants {
             paused: F::PAUSED,
             slow: F::SLOW,
             is_record_store: F::RECORD_STORE,
-            gaps: F::GAPS,
+            gaps: Support::known::<F>().map_or(F::GAPS, |support| &support.gaps),
             resolution: F::RESOLUTION,
             passing_on: F::PASSING_ON,
         }

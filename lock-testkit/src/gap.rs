@@ -4,11 +4,11 @@ use std::fmt;
 
 use lock_core::Capabilities;
 
-/// Something that a store or its fixture lacks. Declare it in
-/// [`Fixture::GAPS`](crate::Fixture::GAPS).
+/// Something that a store or its fixture lacks. Cases that need it are skipped, with a line on
+/// stderr.
 ///
-/// Cases that need it are skipped, with a line on stderr. Everything that is not declared is
-/// tested, and fails if it is missing. A declared gap that does not exist fails too.
+/// The kit finds the gaps by itself, unless the fixture pins them in
+/// [`Fixture::GAPS`](crate::Fixture::GAPS).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Gap {
@@ -53,6 +53,9 @@ pub enum Gap {
     Clock,
     /// The operator does not see how long a holder has had its lock.
     HolderAge,
+    /// The only element of the default of `Fixture::GAPS`. No case needs it.
+    #[doc(hidden)]
+    __Derived,
 }
 
 /// What a backend's [`Capabilities`] say about a [`Gap`].
@@ -109,7 +112,8 @@ impl Gap {
             | Self::Processes
             | Self::Signals
             | Self::Clock
-            | Self::HolderAge => return Declaration::UpToTheFixture,
+            | Self::HolderAge
+            | Self::__Derived => return Declaration::UpToTheFixture,
         };
         if is_supported {
             Declaration::Supported
@@ -120,7 +124,13 @@ impl Gap {
 
     /// What to do if this is missing and not declared as a gap.
     pub(crate) fn advice(self) -> String {
-        let what = match self {
+        let remedy = self.remedy();
+        format!("implement {remedy}, or declare `Gap::{self:?}` in `Fixture::GAPS`")
+    }
+
+    /// What to implement to close this gap.
+    pub(crate) fn remedy(self) -> &'static str {
+        match self {
             Self::Fencing => "`Capabilities::fencing` and what it promises",
             Self::Wakeups => "`Capabilities::wakeups` and what it promises",
             Self::Order => "`Capabilities::order` and what it promises",
@@ -142,8 +152,8 @@ impl Gap {
             Self::Signals => "`Fixture::address` on Unix",
             Self::Clock => "entries that expire by the store's clock",
             Self::HolderAge => "the age of a holder in `ForceRelease::details`",
-        };
-        format!("implement {what}, or declare `Gap::{self:?}` in `Fixture::GAPS`")
+            Self::__Derived => unreachable!("no case needs it"),
+        }
     }
 }
 
@@ -169,6 +179,7 @@ impl fmt::Display for Gap {
             Self::Signals => "way to stop a process",
             Self::Clock => "clock in the store",
             Self::HolderAge => "age of a holder",
+            Self::__Derived => "list of gaps",
         })
     }
 }

@@ -13,15 +13,12 @@
 //!
 //! ```
 //! use lock_core::Capabilities;
-//! use lock_testkit::{Fixture, Gap, Scripted};
+//! use lock_testkit::{Fixture, Scripted};
 //!
 //! struct MyFixture(Scripted); // Holds what must live as long as a test: a server, a directory.
 //!
 //! impl Fixture for MyFixture {
 //!     type Backend = Scripted; // Your backend.
-//!
-//!     // What the store or this fixture cannot do. Remove each gap that you close.
-//!     const GAPS: &[Gap] = Gap::ALL;
 //!
 //!     async fn start() -> Self {
 //!         let minimal = Capabilities::new().with_resends(true);
@@ -45,6 +42,10 @@
 //! | `cargo test conformance::renewal` | runs the cases of one promise |
 //! | `cargo test conformance::report -- --nocapture` | lists which cases run, which are skipped, and why |
 //!
+//! The test harness counts a case that does not run as passed. So read the verdict that the last
+//! test prints. It counts the cases that have checked something, and says what to add for the
+//! others.
+//!
 //! The name of a failed test is the promise that the backend breaks. Its documentation in [`cases`]
 //! has the details. If the panic is in `steps.rs`, set `RUST_BACKTRACE=1` to see the line of the
 //! case. A new version of this crate adds its new cases to your tests automatically.
@@ -61,13 +62,10 @@
 //! |---|---|---|
 //! | A case misses a time limit while the machine stalls. | It fails with a message that begins with `INCONCLUSIVE`. | It is skipped. |
 //! | The store is slow. | A case runs all its rounds. Its time limit of two minutes counts from its last progress. | A case may skip rounds. Its time limit counts from its start. |
-//! | A case needs a declared gap, or an undeclared ability. | It prints `NOT APPLICABLE`. | It prints `SKIPPED`. |
+//! | A case needs something that the store or its fixture lacks. | It prints `NOT APPLICABLE`. | It prints `SKIPPED`. |
 //!
 //! Run an inconclusive test once more, alone, with `cargo test -- --exact NAME`, and take that
 //! result as final. A violation of mutual exclusion is an ordinary failure in both modes.
-//!
-//! The test harness counts a case that does not run as passed. Subtract the lines on stderr that
-//! begin with `NOT APPLICABLE` or `SKIPPED`.
 //!
 //! # Other versions of a server
 //!
@@ -79,12 +77,10 @@
 //!
 //! - [`Fixture`] starts the store and creates its clients. Its optional hooks do what a client
 //!   cannot do: delete an entry, restart the store, cut connections.
-//! - [`Gap`] names something that the store or the fixture lacks. Cases that need a declared gap
-//!   do not run, and say so on stderr. An undeclared gap fails, and so does a declared gap that
-//!   does not exist.
+//! - [`Gap`] names something that the store or the fixture lacks. The kit finds the gaps, and skips
+//!   the cases that need one. Pin them in [`Fixture::GAPS`] to notice a lost capability.
 //! - [`Ability`] names something that only some stores offer: shared locks, semaphores, and the
-//!   optional methods for operators. Their cases run only if the fixture declares it, and are
-//!   skipped otherwise.
+//!   optional methods for operators.
 //! - [`extended`] compares a store with the model, and tests its reads, listings and clock.
 //! - [`deployment`] has optional cases for a store behind a network address: silent and closed
 //!   connections, dead addresses, a failover, a new password, late copies, and high latency.
@@ -117,17 +113,17 @@
 //!
 //! A store with compare-and-swap needs only the two methods of `RecordStore` in `lock-record`. A
 //! store with scripts or leases can instead implement the rules of a lock itself, in the following
-//! steps. With a [`TcpFixture`], [`backend_tests!`] replaces the last two, and the declarations of
-//! gaps and abilities. [`lock_core::backend::kit`] has parts for connections, logins and wake-ups.
+//! steps. With a [`TcpFixture`], [`backend_tests!`] replaces the last two.
+//! [`lock_core::backend::kit`] has parts for connections, logins and wake-ups.
 //!
 //! **Step 1: check the store.** It needs an atomic read-modify-write operation: a script, a
 //! transaction, a compare-and-swap or a file lock. It also needs a clock that all clients share:
 //! its own, or that of the one machine on which all clients run. The lock depends on the first, and
 //! its ttl on the second.
 //!
-//! **Step 2: write the methods.** Implement [`lock_core::LockBackend`] with `lock-core` and
-//! `async-trait` as dependencies. For files, an embedded database or another client that blocks,
-//! implement [`BlockingBackend`](lock_core::threaded::BlockingBackend), and run it in
+//! **Step 2: write the methods.** Copy the skeleton of [`lock_core::LockBackend`], and add
+//! `lock-core` and `async-trait` as dependencies. For files, an embedded database or another client
+//! that blocks, implement [`BlockingBackend`](lock_core::threaded::BlockingBackend), and run it in
 //! [`Threaded`](lock_core::threaded::Threaded). Each method is one atomic operation of the store.
 //! lock-core does the retries, waiting, renewal, timeouts and logs. An entry consists of an owner
 //! and an expiry time:
@@ -164,19 +160,8 @@
 //!
 //! Locks with several holders are optional too. The store then has one entry for each holder, and
 //! the section *Locks with several holders* of [`LockBackend`](lock_core::LockBackend) says what
-//! changes. Declare [`shared`](field@lock_core::Capabilities::shared) for readers,
-//! [`counted`](field@lock_core::Capabilities::counted) for semaphores, and the same in the fixture:
-//!
-//! ```
-//! # use lock_testkit::{Ability, Fixture, Scripted};
-//! # struct MyFixture;
-//! # impl Fixture for MyFixture {
-//! #     type Backend = Scripted;
-//! const ALSO: &[Ability] = &[Ability::Shared, Ability::Counted];
-//! #     async fn start() -> Self { Self }
-//! #     async fn client(&self) -> Scripted { Scripted::honest() }
-//! # }
-//! ```
+//! changes. Declare [`shared`](field@lock_core::Capabilities::shared) for readers, and
+//! [`counted`](field@lock_core::Capabilities::counted) for semaphores.
 //!
 //! The methods `details` and `force_release_if` of [`ForceRelease`](lock_core::ForceRelease) are
 //! optional as well. [`Ability::Mending`] tests them on exclusive locks, and
@@ -190,9 +175,9 @@
 //! others.
 //!
 //! A client that may resend a request by itself declares
-//! [`resends`](field@lock_core::Capabilities::resends), and its fixture declares
-//! [`Gap::SendsOnce`]. No case tests whether it really resends requests. To let operators take a
-//! lock from a stuck holder, also implement [`lock_core::ForceRelease`].
+//! [`resends`](field@lock_core::Capabilities::resends). No case tests whether it really resends
+//! requests. To let operators take a lock from a stuck holder, also implement
+//! [`lock_core::ForceRelease`].
 //!
 //! **Step 5: write the fixture,** and run the cases. If the store counts in units longer than a
 //! millisecond, set [`Fixture::RESOLUTION`]. The store may round a ttl up to this unit; nothing
@@ -277,6 +262,8 @@ pub use runner::fixture_case::{__run_test, run_case};
 pub use runner::report::Report;
 #[doc(hidden)]
 pub use runner::table::is_group as __is_group;
+#[doc(hidden)]
+pub use runner::tally::Tally as __Tally;
 pub use seed::seed;
 pub use skip::{not_applicable, skip};
 #[cfg(unix)]

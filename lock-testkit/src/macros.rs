@@ -18,8 +18,9 @@
 ///
 /// The name `conformance` stands for all promises, and `opt_in` for `in_a_busy_client`.
 ///
-/// A `TcpFixture` declares no gaps. The kit takes them from the backend's capabilities, and tries
-/// each hook once. Its last test, `what_was_not_tested`, prints what to add for the other cases.
+/// The kit takes the gaps of a store from its capabilities, and tries each hook once. The last
+/// test, `what_was_not_tested`, prints how many cases have checked something, and what to add for
+/// the others.
 ///
 /// Except for a deployment, the test `report` lists which cases apply. Run it with `--nocapture`.
 /// A failed test prints the rule that it checks, and the usual cause.
@@ -30,8 +31,9 @@ macro_rules! backend_tests {
     (fixture = $fixture:ty $(, $($selection:tt)+)?) => {
         // There are thousands of tests. So each is only a call, which is compiled quickly.
         fn run_on_fixture(test: &'static str) {
-            $crate::__run_test::<$fixture>(test);
+            TALLY.count(|| $crate::__run_test::<$fixture>(test));
         }
+        $crate::__tally! { "" }
         $crate::__tests! { run_on_fixture [conformance extended opt_in] $($($selection)+)? }
 
         #[test]
@@ -44,14 +46,31 @@ macro_rules! backend_tests {
     };
     (deployment = $deployment:ty $(, $($selection:tt)+)?) => {
         fn run_on_deployment(test: &'static str) {
-            $crate::deployment::Case::named(test).run::<$deployment>();
+            TALLY.count(|| $crate::deployment::Case::named(test).run::<$deployment>());
         }
+        $crate::__tally! { "" }
         $crate::__tests! { run_on_deployment [network operations] $($($selection)+)? }
     };
     (server = $fixture:ty $(, $($selection:tt)+)?) => {
         $crate::__server! { $fixture }
         $crate::__tests! {
             run_on_server [contract conformance extended opt_in network] $($($selection)+)?
+        }
+    };
+}
+
+/// Creates `TALLY`, and the test that prints it, followed by `$last_line`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! __tally {
+    ($last_line:literal) => {
+        static TALLY: ::std::sync::LazyLock<$crate::__Tally> =
+            ::std::sync::LazyLock::new(::core::default::Default::default);
+
+        // The harness starts the tests in alphabetical order, so this one is the last.
+        #[test]
+        fn what_was_not_tested() {
+            TALLY.print(module_path!(), $last_line);
         }
     };
 }

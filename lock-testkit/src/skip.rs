@@ -1,6 +1,6 @@
 //! Marks tests that do not run. The standard harness reports them as passed.
 
-use std::cell::Cell;
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::io::Write as _;
 use std::thread;
@@ -8,8 +8,9 @@ use std::thread;
 use crate::strict::is_strict;
 
 thread_local! {
-    /// Whether the test of this thread has printed its line. Each test has a thread of its own.
-    static IS_MARKED: Cell<bool> = const { Cell::new(false) };
+    /// The reason in the line that the test of this thread has printed. Each test has a thread of
+    /// its own.
+    static REASON: RefCell<Option<String>> = const { RefCell::new(None) };
 }
 
 /// Marks the current test as skipped. The test then returns.
@@ -52,9 +53,15 @@ pub(crate) fn not_applicable_as(name: impl Display, why: impl Display) {
 }
 
 fn mark(verdict: &str, name: impl Display, why: impl Display) {
-    if !IS_MARKED.replace(true) {
+    if REASON.with_borrow(Option::is_none) {
+        REASON.set(Some(why.to_string()));
         // Use a single write, because other tests print at the same time.
         let line = format!("{verdict}: {name}, because {why}\n");
         let _ = std::io::stderr().write_all(line.as_bytes());
     }
+}
+
+/// Why the test of this thread has checked nothing. Call it at the end of the test.
+pub(crate) fn take_reason() -> Option<String> {
+    REASON.take()
 }

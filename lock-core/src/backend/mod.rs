@@ -47,6 +47,51 @@ pub mod threaded;
 /// A store of locks. Implement this trait to support a new store. Applications call
 /// [`Lock`](crate::Lock).
 ///
+/// # Skeleton
+///
+/// Five methods are required. Copy their signatures, because an implementation must name the same
+/// lifetimes.
+///
+/// ```
+/// use async_trait::async_trait;
+/// use lock_core::backend::{
+///     AcquireRequest, Attempt, BackendError, LockKey, Owner, Ownership, RenewRequest,
+/// };
+/// use lock_core::{Capabilities, Holder, LockBackend};
+///
+/// #[derive(Debug)]
+/// struct MyStore;
+///
+/// #[async_trait]
+/// impl LockBackend for MyStore {
+///     async fn try_acquire<'a>(
+///         &self,
+///         request: AcquireRequest<'a>,
+///     ) -> Result<Attempt, BackendError> {
+///         todo!("create an entry for {} unless it has one", request.key)
+///     }
+///
+///     async fn renew<'a>(
+///         &self,
+///         renewals: &'a [RenewRequest<'a>],
+///     ) -> Vec<Result<Ownership, BackendError>> {
+///         todo!("return {} results, in the order of the requests", renewals.len())
+///     }
+///
+///     async fn release(&self, key: &LockKey, owner: &Owner) -> Result<Ownership, BackendError> {
+///         todo!("delete the entry of {key} if it belongs to {owner:?}")
+///     }
+///
+///     async fn inspect(&self, key: &LockKey) -> Result<Option<Holder>, BackendError> {
+///         todo!("read the entry of {key}")
+///     }
+///
+///     fn capabilities(&self) -> Capabilities {
+///         Capabilities::new()
+///     }
+/// }
+/// ```
+///
 /// # Contract
 ///
 /// For each key the store has at most one *entry*: an owner, and the instant at which the entry

@@ -17,17 +17,12 @@ lock_testkit::backend_tests!(server = Mysql);
 /// The kit derives the gaps, so a lost capability would only make tests inapplicable.
 #[test]
 fn only_the_known_gaps_are_not_tested() {
-    let untested = SUITE.untested();
-    let reasons = untested.lines().filter_map(|line| line.split_once("  no "));
-    let lacks: Vec<_> = reasons
-        .filter_map(|(_, why)| why.split(':').next())
-        .collect();
     let known = [
         "`RecordBackend`",
         "order among waiters",
         "way to end an entry early",
     ];
-    assert_eq!(lacks, known, "{untested}");
+    assert_eq!(Vec::from_iter(SUITE.lacks()), known);
 }
 
 /// The server runs these statements at each start. The hooks log in as `admin`.

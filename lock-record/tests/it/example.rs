@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use lock_core::{ForceRelease, LockKey};
 use lock_record::RecordBackend;
-use lock_testkit::{Ability, Fixture, Gap};
+use lock_testkit::Fixture;
 
 use table_store::{Table, client};
 
@@ -17,17 +17,6 @@ impl Fixture for Table {
     type Backend = RecordBackend<Self>;
     const PAUSED: bool = true;
     const RECORD_STORE: bool = true;
-    const ALSO: &[Ability] = Ability::ALL;
-    const GAPS: &[Gap] = &[
-        Gap::Wakeups,
-        Gap::SurvivesRestart,
-        Gap::Obstruct,
-        Gap::Restart,
-        Gap::Stop,
-        Gap::Stall,
-        Gap::CutConnections,
-        Gap::Processes,
-    ];
 
     async fn start() -> Self {
         Self::new()

@@ -26,7 +26,8 @@ pub(crate) async fn hook<F: Fixture>(fixture: &F, hook: Gap, key: &LockKey) -> b
         | Gap::HandOver
         | Gap::AnyTtl
         | Gap::SurvivesRestart
-        | Gap::SendsOnce => panic!("{hook:?} is not a hook"),
+        | Gap::SendsOnce
+        | Gap::__Derived => panic!("{hook:?} is not a hook"),
     }
 }
 

@@ -8,9 +8,9 @@ use crate::fixture::Fixture;
 use crate::gap::{Declaration, Gap};
 use crate::runner::erased::Erased;
 use crate::runner::load::{self, Load};
+use crate::runner::support::Support;
 use crate::runner::table::{self, Function};
 use crate::runner::{self, Plan};
-use crate::skip::not_applicable_as;
 
 impl Case {
     /// Runs this case with a fixture of type `F`, like [`run_case`] with the function of this case.
@@ -35,8 +35,7 @@ impl Case {
     }
 }
 
-/// Runs one case on its own runtime, or prints to stderr why it is skipped. A case of an
-/// [`Ability`](crate::Ability) that the fixture does not declare does nothing.
+/// Runs one case on its own runtime, or prints to stderr why it is skipped.
 ///
 /// [`backend_tests!`](crate::backend_tests) does this for each case. Cases with several processes
 /// run only there.
@@ -46,8 +45,7 @@ impl Case {
 /// - if the backend breaks the case's promise
 /// - if the case takes longer than two minutes (half an hour with `FENCELOCK_LONG`). In
 ///   [strict mode](crate#strict-mode), that time counts from its last progress
-/// - if the backend does not declare a capability that the case needs, and the fixture does not
-///   declare it as a gap, or declares it as an ability
+/// - if the backend does not declare a capability that the case needs, although the fixture pins it
 pub fn run_case<F: Fixture, Fut: Future<Output = ()>>(case: Case, body: impl FnOnce(F) -> Fut) {
     run_test(case, &case.path(), body);
 }
@@ -63,9 +61,6 @@ fn run_test<F: Fixture, Fut: Future<Output = ()>>(
             F::RESOLUTION.as_millis() <= 2000,
             "`Fixture::RESOLUTION` must be at most two seconds"
         );
-    }
-    if !case.is_meant_for::<F>() {
-        return;
     }
     let run = async {
         let fixture = match ChildContext::from_env() {
@@ -83,9 +78,8 @@ fn run_test<F: Fixture, Fut: Future<Output = ()>>(
         if load::is_skipped::<F>(&case) {
             return Err("this run has no heavy cases".to_owned());
         }
-        let lacks = case.lacks::<F>();
-        if !lacks.is_empty() {
-            return Err(format!("of the declared gaps {lacks:?}"));
+        if let Some(reason) = why_not::<F>(case) {
+            return Err(reason);
         }
         let mut plan = Plan::new(&case, run);
         plan.is_paused = F::PAUSED;
@@ -102,14 +96,31 @@ fn run_test<F: Fixture, Fut: Future<Output = ()>>(
 #[doc(hidden)]
 pub fn __run_test<F: Fixture>(test: &'static str) {
     child_processes::set_current_test(test);
-    let case = table::row(test).case;
-    match case.ability().filter(|_| !case.is_meant_for::<F>()) {
-        Some(ability) => not_applicable_as(
-            case.path(),
-            format!("`Fixture::ALSO` lacks `Ability::{ability:?}`"),
-        ),
-        None => case.run_as::<F>(test),
+    table::row(test).case.run_as::<F>(test);
+}
+
+/// Why `case` does not apply to `F`. The parent of a child process has already decided that it
+/// does.
+fn why_not<F: Fixture>(case: Case) -> Option<String> {
+    if ChildContext::from_env().is_some() {
+        return None;
     }
+    let is_derived = Support::of::<F>().is_some();
+    if let Some(ability) = case.ability().filter(|_| !case.is_meant_for::<F>()) {
+        let lacking = if is_derived {
+            "the store"
+        } else {
+            "`Fixture::ALSO`"
+        };
+        return Some(format!("{lacking} lacks `Ability::{ability:?}`"));
+    }
+    let lacks = case.lacks::<F>();
+    let first = lacks.first()?;
+    Some(if is_derived {
+        format!("there is no {first}: implement {}", first.remedy())
+    } else {
+        format!("of the declared gaps {lacks:?}")
+    })
 }
 
 /// Panics if the backend does not declare a capability that the case needs.

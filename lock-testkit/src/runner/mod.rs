@@ -6,8 +6,10 @@ pub(crate) mod erased;
 pub(crate) mod fixture_case;
 pub(crate) mod load;
 pub(crate) mod report;
+pub(crate) mod support;
 pub(crate) mod table;
 mod tag;
+pub(crate) mod tally;
 
 use std::fmt::Display;
 use std::pin::Pin;

@@ -6,14 +6,15 @@ use std::fmt;
 use crate::ability::Ability;
 use crate::case::Case;
 use crate::cases::CASES;
-use crate::fixture::Fixture;
+use crate::fixture::{Fixture, has_ability};
 use crate::gap::Gap;
 use crate::runner::load;
+use crate::runner::support::Support;
 
 /// Which cases run for a fixture, and which are skipped. It prints itself as a Markdown table.
 ///
-/// The report depends only on what the fixture declares. It is the same in every process and needs
-/// no running store.
+/// If the fixture pins its gaps, the report needs no running store. Otherwise the kit starts one to
+/// find them, so create the report outside a runtime.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     fixture: &'static str,
@@ -29,11 +30,15 @@ impl Report {
     /// Creates the report for `F`.
     #[must_use]
     pub fn of<F: Fixture>() -> Self {
+        let is_here = F::is_here();
+        if is_here {
+            Support::of::<F>();
+        }
         let cases = CASES.iter().filter(|case| case.is_meant_for::<F>());
         let abilities = Ability::ALL.iter().copied();
         Self {
             fixture: type_name::<F>(),
-            is_here: F::is_here(),
+            is_here,
             rows: cases.map(|case| (*case, case.lacks::<F>())).collect(),
             too_heavy: CASES
                 .iter()
@@ -41,7 +46,7 @@ impl Report {
                 .filter(load::is_skipped::<F>)
                 .collect(),
             not_tested: abilities
-                .filter(|ability| !F::ALSO.contains(ability))
+                .filter(|ability| !has_ability::<F>(*ability))
                 .collect(),
         }
     }
@@ -61,7 +66,7 @@ impl Report {
     /// The cases that are skipped, and the gaps that cause it. If the store is [not
     /// available](Fixture::is_here), all cases are skipped, even those without gaps.
     ///
-    /// The cases of an [`Ability`] that the fixture does not declare are neither tested nor
+    /// The cases of an [`Ability`] that the store is not known to have are neither tested nor
     /// skipped.
     pub fn skipped(&self) -> impl Iterator<Item = (&Case, &[Gap])> {
         self.rows

@@ -42,7 +42,7 @@ macro_rules! __server {
         };
 
         fn run_on_server(test: &'static str) {
-            SUITE.run(test);
+            TALLY.count(|| SUITE.run(test));
         }
 
         #[test]
@@ -50,10 +50,9 @@ macro_rules! __server {
             SUITE.print_report();
         }
 
-        // The harness starts the tests in alphabetical order, so this one is the last.
-        #[test]
-        fn what_was_not_tested() {
-            SUITE.print_untested();
+        $crate::__tally! {
+            "Not tested: failovers, several addresses, backups, credentials and extreme latency. \
+For these, implement `lock_testkit::deployment::Deployment`.\n"
         }
     };
 }

@@ -3,17 +3,14 @@
 
 use std::time::Duration;
 
-use lock_core::backend::force::ForceCondition;
-use lock_core::{
-    AcquireRequest, BackendError, BackendErrorKind, LockBackend, LockKey, Owner, Renew,
-    RenewRequest,
-};
+use lock_core::{AcquireRequest, LockBackend, LockKey, Owner, Renew, RenewRequest};
 
 use super::Store;
 use crate::ability::Ability;
-use crate::cases::steps::{HOLD, SECOND, labelled, owner};
+use crate::cases::steps::{HOLD, SECOND, labelled};
 use crate::deployment::steps::{ROUNDING, new_key};
-use crate::gap::{Declaration, Gap};
+use crate::gap::Gap;
+use crate::runner::support::{Support, is_supported};
 use crate::tcp_proxy::{Interception, TcpProxy};
 
 /// The round trips of an attempt on a record store: a read, a clock sample, and a write of two.
@@ -47,44 +44,17 @@ impl Profile {
         let record = (store.record_facts)(port).await;
         let record =
             record.unwrap_or_else(|error| panic!("the store cannot read its clock: {error:?}"));
-        let capabilities = client.capabilities();
-
-        let is_undeclared =
-            |gap: &Gap| gap.declaration_in(&capabilities) == Declaration::Unsupported;
-        let mut gaps: Vec<_> = Gap::ALL.iter().copied().filter(is_undeclared).collect();
-        for hook in [Gap::Evict, Gap::Expire, Gap::Obstruct] {
-            let key = new_key();
-            if hook != Gap::Obstruct {
-                try_take(&*client, &key, &owner()).await;
-            }
-            if !(store.hook)(hook, port, &key).await {
-                gaps.push(hook);
-            }
-        }
-        gaps.extend(operator.is_none().then_some(Gap::ForceRelease));
-        let lacks_clock =
-            capabilities.watched_expiry || record.is_some_and(|facts| facts.lateness.is_none());
-        gaps.extend(lacks_clock.then_some(Gap::Clock));
-
-        let mut mends = false;
-        let mut revokes = false;
-        let mut lists = false;
-        if let Some(operator) = operator {
-            let (key, condition) = (new_key(), ForceCondition::new().with_label("nobody"));
-            mends = is_supported(operator.force_release_if(&key, &condition).await);
-            revokes = is_supported(operator.revoke(&key, &condition).await);
-            lists = is_supported(operator.list(key.as_str(), 1).await);
-            try_take(&*client, &key, &owner()).await;
-            let details = operator.details(&key).await;
-            let holder = details.ok().and_then(|mut details| details.holders.pop());
-            let lacks_age = mends && holder.is_some_and(|holder| holder.age.is_none());
-            gaps.extend(lacks_age.then_some(Gap::HolderAge));
-        }
-        let has_ability = |ability: &Ability| match ability {
-            Ability::Mending | Ability::EachHolder if !mends => false,
-            Ability::Revoking => revokes,
-            _ => ability.is_declared_in(&capabilities),
+        let lists = match &operator {
+            Some(operator) => is_supported(operator.list(new_key().as_str(), 1).await),
+            None => false,
         };
+        let try_hook = async |gap, key: &LockKey| (store.hook)(gap, port, key).await;
+        let Support {
+            mut gaps,
+            abilities,
+        } = Support::measure(&*client, operator, "", try_hook).await;
+        let lacks_clock = record.is_some_and(|facts| facts.lateness.is_none());
+        gaps.extend(lacks_clock.then_some(Gap::Clock));
 
         let lateness = record.map(|facts| facts.lateness.unwrap_or_default().max(SECOND / 2));
         let resolution = store.resolution.max(lateness.unwrap_or_default());
@@ -96,9 +66,9 @@ impl Profile {
         Self {
             is_record_store: record.is_some(),
             gaps,
-            abilities: Ability::ALL.iter().copied().filter(has_ability).collect(),
+            abilities,
             resolution,
-            works_on_any_runtime: capabilities.any_runtime,
+            works_on_any_runtime: client.capabilities().any_runtime,
             lists,
             traffic: Traffic::measure(store, port).await,
         }
@@ -140,8 +110,4 @@ impl Traffic {
 
 async fn try_take(client: &dyn LockBackend, key: &LockKey, me: &Owner) {
     let _ = client.try_acquire(AcquireRequest::new(key, me, HOLD)).await;
-}
-
-fn is_supported<T>(result: Result<T, BackendError>) -> bool {
-    !result.is_err_and(|error| error.kind() == BackendErrorKind::Unsupported)
 }

@@ -1,11 +1,11 @@
 //! Passes the cases of a [`TcpFixture`] to the runner.
 
-use std::io::Write as _;
+use std::collections::BTreeSet;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 use std::pin::Pin;
 use std::process::Command;
-use std::sync::{Arc, OnceLock, PoisonError, RwLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use lock_core::backend::kit::RecordFacts;
@@ -70,8 +70,6 @@ pub struct Suite {
     store: Store,
     /// An error is kept, so that a server that does not work costs only one timeout.
     shared: OnceLock<Result<(Server, Profile), String>>,
-    /// Each running test holds a read lock.
-    running: RwLock<()>,
 }
 
 impl Suite {
@@ -81,7 +79,6 @@ impl Suite {
         Self {
             store,
             shared: OnceLock::new(),
-            running: RwLock::new(()),
         }
     }
 
@@ -91,7 +88,6 @@ impl Suite {
     ///
     /// If the store fails the test.
     pub fn run(&'static self, full_path: &'static str) {
-        let _running = self.running.read().unwrap_or_else(PoisonError::into_inner);
         set_current_test(full_path);
         runner::run(
             &table::row(full_path).case,
@@ -110,7 +106,7 @@ impl Suite {
         }
         let (server, profile) = self.shared();
         if let Some(lack) = untested::lack(profile, &row.case) {
-            return Err(format!("the store or its fixture has no {}", lack.what));
+            return Err(format!("there is no {}: {}", lack.what, lack.remedy));
         }
         let port = server.port();
         let mut plan = Plan::new(&row.case, async move {
@@ -146,17 +142,11 @@ impl Suite {
         }
     }
 
-    /// What was not tested, and what to add for it.
+    /// What the store lacks for the cases that do not apply to it.
     #[must_use]
-    pub fn untested(&'static self) -> String {
-        untested::summary(&self.shared().1)
-    }
-
-    /// Prints [`untested`](Self::untested) after the running tests, past the harness's capture.
-    pub fn print_untested(&'static self) {
-        let summary = self.untested();
-        drop(self.running.write());
-        let _ = std::io::stderr().write_all(summary.as_bytes());
+    pub fn lacks(&'static self) -> BTreeSet<String> {
+        let lacks = untested::cases().filter_map(|case| untested::lack(&self.shared().1, case));
+        lacks.map(|lack| lack.what).collect()
     }
 
     /// Starts the shared server and measures the store, once per process.

@@ -1,9 +1,5 @@
 //! Which tests do not apply to a store, and what its author can add so that they do.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-use std::process::Command;
-
 use super::profile::Profile;
 use crate::ability::Ability;
 use crate::case::Case;
@@ -11,11 +7,10 @@ use crate::gap::Gap;
 use crate::runner::table::{ROWS, is_group};
 
 /// Why a test does not apply.
-#[derive(PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Lack {
     /// It follows the word "no".
     pub(super) what: String,
-    remedy: &'static str,
+    pub(super) remedy: &'static str,
 }
 
 const NOT_FOR_RECORDS: &str = "nothing to add: a `RecordBackend` does not have it";
@@ -93,7 +88,8 @@ const fn remedy_for_gap(gap: Gap, is_record_store: bool) -> &'static str {
         | Gap::Stall
         | Gap::CutConnections
         | Gap::Processes
-        | Gap::Signals => "nothing to add: the kit derives it",
+        | Gap::Signals
+        | Gap::__Derived => "nothing to add: the kit derives it",
     }
 }
 
@@ -122,25 +118,4 @@ fn lack_of_ability(ability: Ability) -> Lack {
         what: what.to_owned(),
         remedy,
     }
-}
-
-/// A line for each thing that the store lacks.
-pub(super) fn summary(profile: &Profile) -> String {
-    let mut counts = BTreeMap::<Lack, usize>::new();
-    for lack in cases().filter_map(|case| lack(profile, case)) {
-        *counts.entry(lack).or_default() += 1;
-    }
-    let untested: usize = counts.values().sum();
-    let mut text = format!(
-        "\nNot tested: {untested} of {} cases do not apply, although they count as passed.\n",
-        cases().count()
-    );
-    for (Lack { what, remedy }, count) in counts {
-        let _ = writeln!(text, "{count:>4}  no {what}: {remedy}");
-    }
-    if Command::new("faketime").output().is_err() {
-        text += "Not tested: a client with a wrong clock. Install `faketime`.\n";
-    }
-    text + "Not tested: failovers, several addresses, backups, credentials and extreme latency. \
-            For these, implement `lock_testkit::deployment::Deployment`.\n"
 }

@@ -1,5 +1,6 @@
-//! A missing capability fails unless it is declared as a gap. Declared gaps are skipped and listed
-//! in the report. The cases of an ability run only if it is declared.
+//! The kit derives the gaps and abilities of a fixture. If the fixture pins them, a missing
+//! capability fails unless it is declared as a gap, and an ability is tested only if it is
+//! declared.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::process::Command;
@@ -91,6 +92,7 @@ struct SlowToStart {
 impl Fixture for SlowToStart {
     type Backend = Scripted;
     const PAUSED: bool = true;
+    const GAPS: &[Gap] = &[];
 
     async fn start() -> Self {
         Self { own: false }
@@ -120,6 +122,74 @@ fn panic_message(run: impl FnOnce()) -> String {
 /// All cases that need no gap pass.
 mod least {
     lock_testkit::backend_tests!(fixture = super::Least<true>, only conformance);
+}
+
+/// A store with fencing tokens and shared locks, and a fixture that declares nothing.
+struct Undeclared(Scripted);
+
+impl Fixture for Undeclared {
+    type Backend = Scripted;
+    const PAUSED: bool = true;
+
+    async fn start() -> Self {
+        let capabilities = Capabilities::new().with_fencing(true).with_shared(true);
+        Self(Scripted::honest().with_capabilities(capabilities))
+    }
+
+    async fn client(&self) -> Scripted {
+        self.0.clone()
+    }
+
+    async fn evict(&self, key: &LockKey) -> bool {
+        self.0.evict(key.as_str());
+        true
+    }
+}
+
+mod derived {
+    lock_testkit::backend_tests!(fixture = super::Undeclared, only conformance);
+}
+
+#[test]
+fn a_case_runs_exactly_if_the_store_has_what_it_needs() {
+    let report = Report::of::<Undeclared>();
+    let present = [Gap::Fencing, Gap::SendsOnce, Gap::Evict];
+    // Without an operator, no case can miss the age of a holder.
+    let present = [&present[..], &[Gap::Clock, Gap::HolderAge]].concat();
+    let abilities = [None, Some(Ability::Shared), Some(Ability::PastLoss)];
+    let applies = |case: &&Case| {
+        abilities.contains(&case.ability()) && case.needs.iter().all(|gap| present.contains(gap))
+    };
+    let expected: Vec<_> = CASES.iter().filter(applies).collect();
+    assert_eq!(report.tested().collect::<Vec<_>>(), expected);
+}
+
+#[test]
+fn the_last_test_counts_the_cases_that_have_checked_something() {
+    let tests = [
+        "exclusion::a_lock_is_not_reentrant",
+        "fencing::tokens_rise_across_eviction",
+        "counted::the_smallest_limit_counts",
+        "errors::a_value_that_is_not_a_lock_is_a_conflict",
+        // Only the case itself finds that it does not apply.
+        "renewal::a_lock_stays_held_while_its_holder_computes",
+        "what_was_not_tested",
+    ];
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args(["--test-threads=1", "--exact"])
+        .args(tests.map(|test| format!("gaps::derived::{test}")))
+        .env_remove("FENCELOCK_CASES")
+        .output()
+        .unwrap();
+    let printed = String::from_utf8(output.stderr).unwrap();
+    let (_, verdict) = printed.split_once("gaps::derived: ").unwrap();
+    let expected = "\
+2 cases have checked something and hold, 0 have failed, and 3 count as passed without a check.
+   1  because the store does not declare `any_runtime`
+   1  because the store lacks `Ability::Counted`
+   1  because there is no way to store something else at a key: implement `Fixture::obstruct`
+";
+    assert_eq!(verdict, expected);
 }
 
 #[test]
@@ -168,10 +238,17 @@ fn an_ability_that_is_declared_and_lacking_fails_with_advice() {
 /// The store of this fixture has shared locks.
 #[test]
 fn an_ability_that_is_not_declared_is_not_tested() {
-    run_case(
-        case("each_reader_has_its_own_ttl"),
-        |_: SlowToStart| async { panic!("the fixture does not declare the ability") },
-    );
+    let printed = crate::verdicts::in_child(true, || {
+        run_case(
+            case("each_reader_has_its_own_ttl"),
+            |_: SlowToStart| async { panic!("the fixture does not declare the ability") },
+        );
+    });
+    let Some(printed) = printed else {
+        return;
+    };
+    assert!(printed.contains("lacks `Ability::Shared`"), "{printed}");
+    assert!(printed.contains("1 passed"), "{printed}");
     let report = Report::of::<SlowToStart>();
     assert!(report.tested().all(|case| case.ability().is_none()));
     assert!(report.skipped().all(|(case, _)| case.ability().is_none()));
@@ -329,7 +406,7 @@ fn a_case_that_disturbs_others_can_have_a_store_to_itself() {
     for case in CASES {
         let is_told =
             |fixture: SlowToStart| async move { assert_eq!(fixture.own, case.disturbs()) };
-        if case.needs.is_empty() {
+        if case.needs.is_empty() && case.ability().is_none() {
             run_case(*case, is_told);
         }
         let others_notice = [Gap::Restart, Gap::Stop, Gap::Stall, Gap::CutConnections];
