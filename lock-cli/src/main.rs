@@ -25,6 +25,7 @@ mod supervisor;
 use std::process::ExitCode;
 
 use clap::FromArgMatches as _;
+use clap::parser::ValueSource;
 use commands::{check, init, inspect, jobs, manual, release, revoke, watch};
 use failure::Failure;
 use log::print_error;
@@ -78,8 +79,14 @@ fn parse() -> Result<Arguments, clap::Error> {
     let matches = Arguments::parser().try_get_matches();
     let matches = matches.map_err(pitfalls::with_suggestion)?;
     local::refuse_url(&matches)?;
-    let arguments = Arguments::from_arg_matches(&matches)?;
+    let mut arguments = Arguments::from_arg_matches(&matches)?;
     pitfalls::check_keys(&matches)?;
+    // With `--prefix`, the key is always a name, even if that name begins with the prefix.
+    match pitfalls::prefix_source(&matches) {
+        Some(ValueSource::EnvVariable) => arguments.task.accept_whole_key(),
+        Some(ValueSource::DefaultValue) => pitfalls::warn_of_ignored_prefix(),
+        _ => {}
+    }
     Ok(arguments)
 }
 

@@ -3,11 +3,12 @@
 use std::io::{self, Write as _};
 
 use fencelock::backend::kit::Quoted;
-use fencelock::{BackendErrorKind, Holder, LockError, LockKey};
+use fencelock::{BackendError, BackendErrorKind, Holder, LockError, LockKey};
 use serde_json::{Value, json};
 
 use crate::commands::job::Job;
 use crate::commands::pause::{Pause, free, with_pause};
+use crate::commands::prefix::{find_token, name_key, options, other_splits};
 use crate::commands::report::{Report, as_json};
 use crate::commands::table;
 use crate::failure::Failure;
@@ -31,15 +32,20 @@ pub(crate) async fn status(status: &Status) -> Result<u8, Failure> {
     let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
     let state = LockState::read(&store, &key).await?;
     print_line(&if status.json {
-        state.json(&key).to_string()
+        state.json().to_string()
     } else {
         state.line()
     })?;
+    if status.is_for_people() {
+        name_key(&key, state.holder.is_some());
+    }
     Ok(state.holder.map_or(0, |_| status.busy_code))
 }
 
 /// What `status` and `watch` print.
 pub(super) struct LockState {
+    /// With the prefix that the holder seems to use.
+    pub(super) key: LockKey,
     pub(super) holder: Option<Holder>,
     /// It is read only for a lock without a holder.
     pub(super) pause: Option<Pause>,
@@ -48,11 +54,16 @@ pub(super) struct LockState {
 impl LockState {
     pub(super) async fn read(store: &Store, key: &LockKey) -> Result<Self, LockError> {
         let holder = store.locks.lock(key.name()).status().await?;
+        let (key, holder) = match find_token(&*store.servers.backend(), key, holder.as_ref()).await
+        {
+            Some((split, holder)) => (split, Some(holder)),
+            None => (key.clone(), holder),
+        };
         let pause = match holder {
             Some(_) => None,
             None => Pause::read(&store.servers, key.prefix(), Some(key.name())).await,
         };
-        Ok(Self { holder, pause })
+        Ok(Self { key, holder, pause })
     }
 
     /// Scripts may rely on the first word: `free` or `held`.
@@ -63,8 +74,8 @@ impl LockState {
         }
     }
 
-    pub(super) fn json(&self, key: &LockKey) -> Value {
-        with_pause(as_json(key, self.holder.as_ref()), self.pause)
+    pub(super) fn json(&self) -> Value {
+        with_pause(as_json(&self.key, self.holder.as_ref()), self.pause)
     }
 }
 
@@ -74,30 +85,44 @@ async fn status_of_all(status: &Status) -> Result<u8, Failure> {
     let key = LockKey::with_prefix(&args.prefix, &status.lock.key)?;
     let store = open(args, Connecting::ReadOnly).await?;
     local::name_directory(args)?;
-    let report = Report::read(&store, key.clone()).await;
-    let mut report = report.map_err(|error| match error.kind() {
-        // A conflict error only describes the stored value, so add the context.
-        BackendErrorKind::Conflict => Failure::usage(format!(
-            "the key {key} holds {error}, which is not a lock: check --key and --prefix"
-        )),
-        _ => error.into(),
-    })?;
+    let mut report = read_report(&store, &key)
+        .await
+        .map_err(|error| match error.kind() {
+            // A conflict error only describes the stored value, so add the context.
+            BackendErrorKind::Conflict => Failure::usage(format!(
+                "the key {key} holds {error}, which is not a lock: check --key and --prefix"
+            )),
+            _ => error.into(),
+        })?;
     if !report.is_held() {
         report.pause = Pause::read(&store, key.prefix(), Some(key.name())).await;
     }
-    let locks = store.locks().with_prefix(&args.prefix);
-    let job = Job::read(&locks.lock(&status.lock.key)).await;
+    let key = &report.key;
+    let job = Job::read(&store.locks().with_prefix(key.prefix()).lock(key.name())).await;
     print_lines(&if status.json {
         format!("{}\n", job.add_to(report.json()))
     } else {
         [report.lines(), job.lines()].concat().join("\n") + "\n"
     })?;
-    job.suggest_prefix(&store.locks(), &key).await;
+    if status.is_for_people() {
+        name_key(key, report.is_held() || job.is_known());
+    }
+    job.suggest_prefix(&store.locks(), key).await;
     Ok(if report.is_held() {
         status.busy_code
     } else {
         0
     })
+}
+
+/// Reads the lock with the prefix that its holder seems to use.
+async fn read_report(store: &fencelock::Store, key: &LockKey) -> Result<Report, BackendError> {
+    let report = Report::read(store, key.clone()).await?;
+    let holder = report.details.holders.first().map(|entry| &entry.holder);
+    match find_token(&*store.backend(), key, holder).await {
+        Some((split, _)) => Report::read(store, split).await,
+        None => Ok(report),
+    }
 }
 
 /// Prints the candidates of an election, one on each line.
@@ -128,11 +153,27 @@ pub(crate) async fn candidates(args: &Candidates) -> Result<u8, Failure> {
         _ => {}
     }
     if labels.is_empty() {
-        print_error(
-            &"no candidate is listed: to list a candidate, start it with `fencelock lead --listed`",
-        );
+        let key = LockKey::with_prefix(&args.lock.store.prefix, &args.lock.key)?;
+        explain_empty_list(&store, &key).await;
     }
     Ok(0)
+}
+
+async fn explain_empty_list(store: &Store, key: &LockKey) {
+    for split in other_splits(key) {
+        let locks = store.locks.clone().with_prefix(split.prefix());
+        let labels = locks.election(split.name()).candidates().await;
+        if labels.is_ok_and(|labels| !labels.is_empty()) {
+            return print_error(&format_args!(
+                "the election {key} has another prefix: use {}",
+                options(&split)
+            ));
+        }
+    }
+    print_error(&format_args!(
+        "no candidate is listed for {key}: to list a candidate, start it with `fencelock lead \
+         --listed`"
+    ));
 }
 
 /// Prints the locks that are held, one on each line.

@@ -4,6 +4,7 @@ use fencelock::backend::kit::Quoted;
 use fencelock::{DistributedLock, JobRun, JobState, LockError, LockKey, Locks};
 use serde_json::{Value, json};
 
+use crate::commands::prefix::{options, other_splits};
 use crate::failure::Failure;
 use crate::log;
 
@@ -37,23 +38,27 @@ impl Job {
         })
     }
 
+    /// Whether the store has a note of a job under this key.
+    pub(crate) fn is_known(&self) -> bool {
+        !self.runs.is_empty() || self.is_only_kept
+    }
+
     /// If `key` has no runs, tries other ways to split it into prefix and name, and prints the
     /// options that find the job. The keys of a job's notes depend on that split, but `list` prints
     /// whole keys.
     pub(crate) async fn suggest_prefix(&self, locks: &Locks, key: &LockKey) {
-        if !self.runs.is_empty() || self.is_only_kept {
+        if self.is_known() {
             return;
         }
-        let whole = key.as_str();
-        let ends = whole.match_indices(SEPARATORS).take(MAX_PREFIXES);
-        let splits = ends.map(|(at, separator)| whole.split_at(at.saturating_add(separator.len())));
-        for (prefix, name) in splits.filter(|(prefix, _)| *prefix != key.prefix()) {
-            let lock = locks.clone().with_prefix(prefix).lock(name);
+        let splits = other_splits(key);
+        let splits =
+            splits.filter(|it| it.prefix().is_empty() || it.prefix().ends_with(SEPARATORS));
+        for split in splits.take(MAX_PREFIXES) {
+            let lock = locks.clone().with_prefix(split.prefix()).lock(split.name());
             if lock.job_runs().await.is_ok_and(|runs| !runs.is_empty()) {
-                let (prefix, name) = (Quoted(prefix), Quoted(name));
                 return log::say(&format_args!(
-                    "this job has another prefix: to see its runs, use \
-                     --prefix {prefix} --key {name}"
+                    "this job has another prefix: to see its runs, use {}",
+                    options(&split)
                 ));
             }
         }

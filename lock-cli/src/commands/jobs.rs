@@ -85,11 +85,12 @@ pub(crate) async fn jobs(args: &Jobs) -> Result<u8, Failure> {
 
 async fn forget(store: &Store, key: &LockKey) -> Result<u8, Failure> {
     let lock = lock_of(store, key);
-    print_lines(&if lock.forget_job_history().await? {
-        format!("deleted the history of the job {key}\n")
+    if lock.forget_job_history().await? {
+        print_lines(&format!("deleted the history of the job {key}\n"))?;
     } else {
-        format!("the job {key} has no history\n")
-    })?;
+        print_lines(&format!("the job {key} has no history\n"))?;
+        Job::default().suggest_prefix(&store.locks(), key).await;
+    }
     if lock.job_history().await?.latest().is_some() {
         print_error(
             &"the job still appears in `fencelock jobs` until the period that follows its \

@@ -8,6 +8,7 @@ mod job;
 pub(crate) mod jobs;
 pub(crate) mod manual;
 mod pause;
+mod prefix;
 pub(crate) mod release;
 mod report;
 pub(crate) mod revoke;

@@ -8,6 +8,7 @@ use fencelock::{BackendError, BackendErrorKind, FencingToken, ForceRelease, Hold
 use tokio::task::JoinSet;
 
 use crate::commands::inspect::{describe, print_line};
+use crate::commands::prefix;
 use crate::exit;
 use crate::failure::Failure;
 use crate::log::print_error;
@@ -35,6 +36,9 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
         Ok(one) => one,
         Err(several) => return release_at_quorum(several, &key, &condition).await,
     };
+    if has_tokens {
+        prefix::expect_own(&*server, &key).await?;
+    }
     let outcome = force(Arc::clone(&server), key.clone(), condition.clone()).await;
     let outcome = outcome.map_err(|error| failure(&key, error))?;
     // The lock is released, so a failure of this request must not hide that.
@@ -42,7 +46,7 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
     let blocked = holder.as_ref().and_then(Holder::blocker);
     let was_free = outcome == ForceOutcome::Free;
     if !was_free || blocked.is_none() {
-        print_result(&outcome)?;
+        print_result(&key, &outcome)?;
     }
     let Some(blocker) = blocked else {
         return Ok(0);
@@ -94,7 +98,7 @@ async fn release_at_quorum(
     }
     let outcome = outcome_at_quorum(&answers, majority);
     if outcome != ForceOutcome::Free || conflict.is_none() {
-        print_result(&outcome)?;
+        print_result(key, &outcome)?;
     }
     conflict.map_or(Ok(0), Err)
 }
@@ -221,7 +225,8 @@ pub(super) fn describe_holder(holder: &Holder) -> String {
 }
 
 /// Prints the outcome, or returns an error if no holder matched.
-fn print_result(outcome: &ForceOutcome) -> Result<(), Failure> {
+fn print_result(key: &LockKey, outcome: &ForceOutcome) -> Result<(), Failure> {
+    prefix::name_key(key, *outcome != ForceOutcome::Free);
     let forced = match outcome {
         ForceOutcome::Free => return print_line("it was free"),
         ForceOutcome::Released(forced) => forced,

@@ -7,6 +7,7 @@ use fencelock::{BackendErrorKind, FencingToken, ForceRelease, Holder, LockKey, M
 use tokio::time::sleep;
 
 use crate::commands::inspect::print_line;
+use crate::commands::prefix;
 use crate::commands::release::describe_holder;
 use crate::duration::for_people;
 use crate::exit;
@@ -23,6 +24,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
             "the lock of a quorum cannot be revoked: stop its holder, and use `release --force`",
         ));
     };
+    prefix::expect_own(&*server, &key).await?;
     if is_only_kept(&store, &key).await? {
         return Err(Failure::usage(format!(
             "the lock {key} is only kept after its work, so it has no holder to stop: use \
@@ -43,6 +45,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
     let holders = match outcome {
         ForceOutcome::Free => {
             ensure_unblocked(&*server, &key).await?;
+            prefix::name_key(&key, false);
             return print_line(&format!("{key} was free")).map(|()| 0);
         }
         ForceOutcome::NoMatch(holder) => return Err(no_match(&key, &holder)),

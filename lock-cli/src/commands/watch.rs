@@ -7,6 +7,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use crate::commands::inspect::{LockState, print_line};
+use crate::commands::prefix::name_key;
 use crate::failure::Failure;
 use crate::options::args::Watch;
 use crate::store::Store;
@@ -51,6 +52,9 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
     let lock = &watch.lock;
     let store = Store::connect(&lock.store).await?;
     let key = LockKey::with_prefix(&lock.store.prefix, &lock.key)?;
+    if !watch.json {
+        name_key(&key, true);
+    }
     let (start, mut last, mut wakeup) = (Moment::now(), None, None);
     let mut pause = LONGEST_PAUSE;
     loop {
@@ -60,7 +64,7 @@ pub(crate) async fn watch(watch: &Watch) -> Result<u8, Failure> {
             wakeup = wakeups.subscribe(&key, None).await.ok();
         }
         let (state, text, mut json) = match LockState::read(&store, &key).await {
-            Ok(lock) => (State::of(&lock), lock.line(), lock.json(&key)),
+            Ok(lock) => (State::of(&lock), lock.line(), lock.json()),
             Err(error) => {
                 let error = error.to_string();
                 let json = json!({ "key": key.as_str(), "error": error });

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Command, CommandFactory as _, Parser, Subcommand};
+use clap::{Arg, Args, Command, CommandFactory as _, Parser, Subcommand};
 
 use crate::options::help;
 use crate::options::run_args::{Lead, Run};
@@ -58,9 +58,11 @@ impl Arguments {
 pub(crate) enum Task {
     /// Run a command while holding a lock
     #[command(after_long_help = format!("{}\n\n{}", help::RUN_DETAILS, help::RUN_VARIABLES_AND_CODES))]
+    #[command(mut_arg("prefix", without_variable))]
     Run(Run),
     /// Leader election: run a command on one machine at a time, with failover
     #[command(after_long_help = help::LEAD)]
+    #[command(mut_arg("prefix", without_variable))]
     Lead(Lead),
     /// List the live candidates that were started with --listed, and mark the leader
     #[command(after_long_help = help::CANDIDATES)]
@@ -99,6 +101,32 @@ pub(crate) enum Task {
     },
 }
 
+/// `run` and `lead` ignore `LOCK_PREFIX`, as they do in 0.2.0. Otherwise one crontab would lock
+/// different keys on machines with different versions.
+fn without_variable(prefix: Arg) -> Arg {
+    prefix.env(None).long_help(None)
+}
+
+impl Task {
+    /// Removes the prefix from the start of `--key`, so that the option can be a whole key.
+    pub(crate) fn accept_whole_key(&mut self) {
+        let (key, store) = match self {
+            Self::Candidates(Candidates { lock, .. })
+            | Self::Status(Status { lock, .. })
+            | Self::Watch(Watch { lock, .. })
+            | Self::Revoke(Revoke { lock, .. })
+            | Self::Release(Release { lock, .. }) => (&mut lock.key, &lock.store),
+            Self::Jobs(Jobs {
+                key: Some(key),
+                store,
+                ..
+            }) => (key, &*store),
+            _ => return,
+        };
+        *key = key.trim_prefix(&store.prefix).to_owned();
+    }
+}
+
 /// The child processes of `run`. They are not variants of [`Task`], so that they do not appear in
 /// the help, in suggestions or in completions.
 #[cfg(unix)]
@@ -126,6 +154,13 @@ pub(crate) struct Status {
     /// The exit code if the lock is held. If it is free, the exit code is 0
     #[arg(long, value_name = "CODE", default_value_t = 0)]
     pub(crate) busy_code: u8,
+}
+
+impl Status {
+    /// Whether no option shows that a script runs the command. cron would mail each notice.
+    pub(crate) const fn is_for_people(&self) -> bool {
+        !self.json && self.busy_code == 0
+    }
 }
 
 #[derive(Debug, Args)]

@@ -1,6 +1,7 @@
 //! Errors and suggestions for arguments that are probably mistakes.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
+use clap::parser::ValueSource;
 use clap::{ArgMatches, CommandFactory as _};
 
 use crate::log;
@@ -30,6 +31,21 @@ pub(crate) fn check_keys(matches: &ArgMatches) -> Result<(), clap::Error> {
         }
     }
     Ok(())
+}
+
+/// Where the prefix comes from, if the subcommand has one.
+pub(crate) fn prefix_source(matches: &ArgMatches) -> Option<ValueSource> {
+    let (_, task) = matches.subcommand()?;
+    let has_prefix = matches!(task.try_contains_id("prefix"), Ok(true));
+    has_prefix.then(|| task.value_source("prefix"))?
+}
+
+/// Warns if `LOCK_PREFIX` is set for a subcommand that has not read it. Its lock would not exclude
+/// the locks that the other subcommands show.
+pub(crate) fn warn_of_ignored_prefix() {
+    if std::env::var_os("LOCK_PREFIX").is_some_and(|prefix| !prefix.is_empty()) {
+        log::say(&"warning: run and lead ignore LOCK_PREFIX: add --prefix, which can be \"\"");
+    }
 }
 
 /// Suggests the right option if the user has swapped its letters. clap has no suggestion for short

@@ -20,10 +20,13 @@ pub(crate) struct LockArgs {
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
     /// The prefix of the key. It must match that of the services that share the lock
+    ///
+    /// With LOCK_PREFIX in place of this option, --key can also be the whole key.
     #[arg(
         short,
         long,
         value_name = "PREFIX",
+        env = "LOCK_PREFIX",
         default_value = "",
         hide_default_value = true
     )]

@@ -46,6 +46,7 @@ mod periods;
 #[cfg(target_os = "linux")]
 mod pid_reuse;
 mod postgres;
+mod prefix;
 mod quorum;
 #[cfg(all(feature = "azure", feature = "kubernetes", feature = "s3"))]
 mod records;

@@ -224,9 +224,11 @@ fn redis_does_not_guess_an_age() {
         0,
         &["or later, at most"],
     );
+    // The command cannot find a prefix that does not end with a separator.
+    let _reader = operator.hold("other", "--prefix shop --key r --shared");
     let parts = ["since    unknown", "--prefix", "waiters: unknown"];
-    operator.sees("status --all --key shop:r", 0, &parts);
-    operator.sees("release --force --key shop:r --if-token 0", 75, &[]);
+    operator.sees("status --all --key shopr", 0, &parts);
+    operator.sees("release --force --key shopr --if-token 0", 75, &[]);
 }
 
 #[test]

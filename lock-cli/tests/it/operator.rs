@@ -8,6 +8,8 @@ use crate::common::{Stage, Tool, eventually, output};
 pub(crate) struct Operator {
     pub(crate) stage: Stage,
     pub(crate) url: String,
+    /// The value of `LOCK_PREFIX` for the commands that the operator types.
+    pub(crate) prefix: Option<&'static str>,
     pub(crate) postgres: Option<PostgresServer>,
 }
 
@@ -17,6 +19,7 @@ impl Operator {
         Self {
             url: url(&stage),
             stage,
+            prefix: None,
             postgres: None,
         }
     }
@@ -41,6 +44,7 @@ impl Operator {
     pub(crate) fn types(&self, words: &str) -> (i32, String) {
         let mut command = self.stage.tool(words.split_whitespace());
         command.env("LOCK_URL", &self.url);
+        command.envs(self.prefix.map(|prefix| ("LOCK_PREFIX", prefix)));
         let output = output(command);
         let text = String::from_utf8([output.stdout, output.stderr].concat());
         (output.status.code().unwrap(), text.unwrap())

@@ -43,9 +43,6 @@ const GROUP_SIZES: [usize; 2] = [200, 10];
 /// The first member of a shared lock: see `lua/prelude.lua`.
 const SHARED_MARK: &str = "#fencelock";
 
-/// How many separators in a key are tried as the end of its prefix.
-const MAX_SEPARATORS: usize = 8;
-
 impl Backend {
     /// See [`ForceRelease::list`](lock_core::ForceRelease::list).
     pub(super) async fn find_locks(
@@ -215,16 +212,8 @@ impl Backend {
     /// The name of its fencing counter depends on the prefix that its holder uses. That is the
     /// prefix of `likely`, or probably a part of the key that ends with a separator.
     async fn find(&self, likely: &LockKey) -> Result<Option<(LockKey, Holder)>, BackendError> {
-        let key = likely.as_str();
-        let prefix = likely.prefix();
-        let separators = key.match_indices(|c: char| !c.is_alphanumeric());
-        let ends = separators.map(|(index, separator)| index.saturating_add(separator.len()));
-        let ends = [prefix.len()].into_iter().chain(ends.take(MAX_SEPARATORS));
         let (mut found, mut refused) = (None, None);
-        for (prefix, name) in ends.chain([0]).filter_map(|end| key.split_at_checked(end)) {
-            let Ok(key) = LockKey::with_prefix(prefix, name) else {
-                continue;
-            };
+        for key in [likely.clone()].into_iter().chain(likely.__splits()) {
             match self.read_holder(&key).await {
                 Ok(Some(holder)) if holder.fencing.is_some() => return Ok(Some((key, holder))),
                 Ok(Some(holder)) => found = found.or(Some((key, holder))),
