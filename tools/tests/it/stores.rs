@@ -1,6 +1,8 @@
 //! Locks keep their promises under the nemesis. Each name begins with the store, by which
 //! `.ci/run full` selects the test.
 
+use std::time::Duration;
+
 use lock_testkit::server::{Directory, PostgresServer, RedisServer};
 
 use crate::runs::{ALL_KINDS, command, run_in_turn, run_soundly};
@@ -49,6 +51,26 @@ fn redis_without_its_data_causes_no_stale_write() {
 fn postgresql_keeps_its_promises() {
     let server = PostgresServer::start();
     run_soundly("", &[server.url()], &ALL_KINDS);
+}
+
+/// The gate has no time for this run.
+#[test]
+fn postgresql_keeps_its_promises_through_crashes() {
+    if std::env::var_os("FENCELOCK_NEMESIS_SECONDS").is_none() {
+        return lock_testkit::not_applicable("only the full run crashes PostgreSQL");
+    }
+    let mut server = PostgresServer::start();
+    let urls = [server.url()];
+    let output = std::thread::scope(|scope| {
+        let nemesis = scope.spawn(|| run_soundly("", &urls, &ALL_KINDS));
+        // The crashes end early, because the nemesis needs a working store for its last checks.
+        for _ in 0..4 {
+            std::thread::sleep(Duration::from_secs(6));
+            server.restart();
+        }
+        nemesis.join().unwrap()
+    });
+    assert_eq!(output.number("\noverlaps: "), 0, "{output}");
 }
 
 #[test]
