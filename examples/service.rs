@@ -110,7 +110,8 @@ async fn serve(locks: &Locks, metrics: PrometheusHandle, stop: Stop) -> Result<(
 
 /// A lock for each order.
 async fn pay(State(locks): State<Locks>, Path(order): Path<u64>) -> StatusCode {
-    let guard = match locks.lock(("order", order)).try_acquire().await {
+    let lock = locks.lock(("order", order)).with_metric_label("payment");
+    let guard = match lock.try_acquire().await {
         Ok(guard) => guard,
         Err(LockError::Busy { .. }) => return StatusCode::CONFLICT,
         Err(_) => return StatusCode::SERVICE_UNAVAILABLE,

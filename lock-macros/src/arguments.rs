@@ -115,7 +115,7 @@ impl Arguments {
         let find = |names: &[&str]| seen.iter().find(|it| names.iter().any(|name| *it == name));
         let Some(per) = &self.once_per else {
             let alone = |it: &Ident| Err(Error::new(it.span(), format!("`{it}` needs `once_per`")));
-            return find(&["any_result", "metric_label"]).map_or(Ok(()), alone);
+            return find(&["any_result"]).map_or(Ok(()), alone);
         };
         if let Some(other) = find(&["shared", "permits", "at_most", "every"]) {
             let message = format!("`{other}` contradicts `once_per`: remove one of them");

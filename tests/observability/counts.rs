@@ -35,7 +35,7 @@ fn metrics_count_outcomes_without_keys() {
                 continue;
             }
         };
-        counted.insert((key.name().to_owned(), labels.join(",")), count);
+        counted.insert((key.name().to_owned(), labels.concat()), count);
     }
     let count = |name: &str, label: &str| {
         *counted
@@ -123,7 +123,7 @@ fn a_hand_off_has_a_count_of_its_own() {
             continue;
         };
         if key.name() == "fencelock_releases_total" {
-            let outcome = key.labels().next().unwrap().value().to_owned();
+            let outcome = key.labels().last().unwrap().value().to_owned();
             released.insert(outcome, count);
         }
     }
@@ -140,7 +140,7 @@ async fn the_exporter_of_the_guide_sees_the_metrics() {
     crate::life(&lock_testkit::Scripted::honest()).await;
     let page = recorder.handle().render();
     assert!(
-        page.contains("fencelock_acquisitions_total{outcome=\"acquired\"} 2"),
+        page.contains("fencelock_acquisitions_total{name=\"\",outcome=\"acquired\"} 2"),
         "{page}"
     );
 }
@@ -154,10 +154,10 @@ async fn the_counters_for_alerts_start_at_zero() {
     let _metrics = metrics::set_default_local_recorder(&recorder);
     let _guard = locks.lock("k").acquire().await.unwrap();
     for series in [
-        "fencelock_losses_total{reason=\"absent\"}",
-        "fencelock_losses_total{reason=\"unconfirmed\"}",
+        "fencelock_losses_total{name=\"\",reason=\"absent\"}",
+        "fencelock_losses_total{name=\"\",reason=\"unconfirmed\"}",
         "fencelock_slow_requests_total",
-        "fencelock_reclaims_total",
+        "fencelock_reclaims_total{name=\"\"}",
         "fencelock_recovery_pauses_total",
     ] {
         assert_eq!(crate::scrape(&recorder, series), Some(0.0), "{series}");

@@ -17,6 +17,7 @@ mod due_times;
 mod elections;
 mod exporters;
 mod jobs;
+mod labels;
 mod logs;
 mod no_result;
 mod observers;
@@ -74,7 +75,12 @@ impl Write for Log {
 /// Causes every kind of event: acquired, busy, timed out, renewed, failed, extended, lost,
 /// released.
 async fn life(backend: &Scripted) {
-    let locks = Locks::new(backend.clone()).with_ttl(TTL).with_label("me");
+    life_of(Locks::new(backend.clone()), backend).await;
+}
+
+/// Like [`life`], with the options of `locks`.
+async fn life_of(locks: Locks, backend: &Scripted) {
+    let locks = locks.with_ttl(TTL).with_label("me");
     let guard = locks.lock("secret-name").acquire().await.unwrap();
     assert!(
         locks

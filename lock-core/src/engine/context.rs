@@ -67,10 +67,6 @@ impl<L: Holding + Scheduled> Context<L> {
         if !has_timers(&runtime) {
             return Err(no_runtime());
         }
-        // Register the metrics here and not in `new`, because the application may install its
-        // metrics recorder after `new` has run.
-        #[cfg(feature = "metrics")]
-        crate::telemetry::counters::register();
         // This code runs only for a runtime that has not been seen before. That is enough to detect
         // a fork, because the child process must create a new runtime.
         if self.process != std::process::id() {

@@ -38,6 +38,7 @@ pub struct LockOptions {
     guard: GuardPolicy,
     local_handoff: LocalHandoff,
     label: Option<Arc<str>>,
+    metric_label: &'static str,
     op_timeout: Option<Duration>,
     min_validity: Option<Duration>,
     recheck: Duration,
@@ -58,6 +59,7 @@ impl Default for LockOptions {
             guard: GuardPolicy::default(),
             local_handoff: LocalHandoff::default(),
             label: None,
+            metric_label: "",
             op_timeout: None,
             min_validity: None,
             recheck: DEFAULT_RECHECK,
@@ -122,6 +124,18 @@ impl LockOptions {
     #[must_use]
     pub fn with_label(mut self, label: impl Into<String>) -> Self {
         self.label = Some(label.into().into());
+        self
+    }
+
+    /// The kind of the lock, such as `payment`. It is the value of the label `name` in all metrics
+    /// of locks, which require the `metrics` feature. Default: empty.
+    ///
+    /// The value is static, so that the number of series is bounded. Its counters of losses and
+    /// reclaims start at zero with the first acquisition. The metrics of a job or an election need
+    /// a call of their own `with_metric_label`, which also labels their lock.
+    #[must_use]
+    pub const fn with_metric_label(mut self, name: &'static str) -> Self {
+        self.metric_label = name;
         self
     }
 
@@ -245,6 +259,10 @@ impl LockOptions {
 
     pub(crate) fn cloned_label(&self) -> Option<Arc<str>> {
         self.label.clone()
+    }
+
+    pub(super) const fn metric_label(&self) -> &'static str {
+        self.metric_label
     }
 
     pub(crate) const fn recheck(&self) -> Duration {

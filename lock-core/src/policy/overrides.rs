@@ -20,6 +20,7 @@ pub(crate) struct OptionOverrides {
     guard: Option<GuardPolicy>,
     local_handoff: Option<LocalHandoff>,
     label: Option<String>,
+    metric_label: Option<&'static str>,
     op_timeout: Option<Duration>,
     min_validity: Option<Duration>,
     key_in_logs: Option<bool>,
@@ -42,6 +43,7 @@ impl OptionOverrides {
         with_renewal(renewal: RenewalPolicy),
         with_guard(guard: GuardPolicy),
         with_local_handoff(local_handoff: LocalHandoff),
+        with_metric_label(metric_label: &'static str),
         with_op_timeout(op_timeout: Duration),
         with_min_validity(min_validity: Duration),
         with_key_in_logs(key_in_logs: bool),
@@ -75,6 +77,7 @@ impl OptionOverrides {
         options = set(options, self.guard, LockOptions::with_guard);
         options = set(options, self.local_handoff, LockOptions::with_local_handoff);
         options = set(options, self.label.as_deref(), LockOptions::with_label);
+        options = set(options, self.metric_label, LockOptions::with_metric_label);
         options = set(options, self.op_timeout, LockOptions::with_op_timeout);
         options = set(options, self.min_validity, LockOptions::with_min_validity);
         set(options, self.key_in_logs, LockOptions::with_key_in_logs)

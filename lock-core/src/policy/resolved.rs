@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{GuardPolicy, LocalHandoff, LockOptions, MAX_TTL, MIN_DELAY, MIN_TTL};
 use crate::runtime::duration::{divide, nanos};
+use crate::telemetry::MetricLabel;
 use crate::types::error::LockError;
 use crate::types::owner::check_label;
 
@@ -37,6 +38,7 @@ pub(crate) struct ResolvedOptions {
     /// `u64::MAX` if the holder need not report progress.
     progress: u64,
     handoff_within: u64,
+    metric_label: MetricLabel,
     renewals_per_ttl: u16,
     handoff_times: u16,
     /// The time before the deadline in which a renewal is of no use, in percent of the ttl.
@@ -90,6 +92,7 @@ impl ResolvedOptions {
             hold_at_most: renewal.hold_limit().map_or(u64::MAX, nanos),
             progress: renewal.progress_period().map_or(u64::MAX, nanos),
             handoff_within: nanos(handoff.max_time()),
+            metric_label: MetricLabel::new(options.metric_label()),
             // At most 100.
             renewals_per_ttl: u16::try_from(renewal.renewals()).unwrap_or_default(),
             handoff_times: handoff.max_times(),
@@ -180,6 +183,10 @@ impl ResolvedOptions {
     /// Whether the log may contain the key at level info.
     pub(crate) fn names_key(&self) -> bool {
         self.names_key
+    }
+
+    pub(crate) fn metric_label(&self) -> MetricLabel {
+        self.metric_label
     }
 
     /// The limits of hand-offs, without the linger. A lease has that in its `HandoffChain`.
@@ -334,6 +341,6 @@ mod tests {
             assert_eq!(resolved.guard(), options.guard());
             assert_eq!(resolved.local_handoff(), options.local_handoff());
         }
-        assert_eq!(size_of::<ResolvedOptions>(), 56);
+        assert_eq!(size_of::<ResolvedOptions>(), 56 + size_of::<MetricLabel>());
     }
 }

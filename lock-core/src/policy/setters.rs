@@ -52,6 +52,13 @@ macro_rules! option_setters {
             self.map_options(|options| options.with_label(label))
         }
 
+        /// The kind of the lock in its metrics, such as `payment`: see
+        /// [`LockOptions::with_metric_label`]. Default: empty.
+        #[must_use]
+        pub fn with_metric_label(self, name: &'static str) -> Self {
+            self.map_options(|options| options.with_metric_label(name))
+        }
+
         /// How long one request to the store may take: see [`LockOptions::with_op_timeout`].
         /// Default: a fifth of the ttl, at most 2 s.
         #[must_use]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::runtime::clock::Moment;
 use crate::runtime::mutex::lock;
-use crate::telemetry;
+use crate::telemetry::{self, MetricLabel};
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
 
@@ -53,9 +53,9 @@ struct Losses {
 
 impl LossLog {
     /// A lock was granted, or handed off by another holder.
-    pub(crate) fn granted(&self) {
+    pub(crate) fn granted(&self, label: MetricLabel) {
         self.held.fetch_add(1, Ordering::Relaxed);
-        telemetry::granted();
+        telemetry::granted(label);
     }
 
     /// A lock that was granted at `granted` has ended. `names_key` allows its key in the log.
@@ -63,6 +63,7 @@ impl LossLog {
         &self,
         key: &LockKey,
         names_key: bool,
+        label: MetricLabel,
         granted: Moment,
         reason: LossReason,
     ) {
@@ -70,9 +71,9 @@ impl LossLog {
         if is_lost || cfg!(feature = "metrics") {
             let now = Moment::now();
             let held = granted.until(&now);
-            telemetry::ended(held);
+            telemetry::ended(label, held);
             if is_lost {
-                telemetry::lost_lock(key, names_key, held, reason);
+                telemetry::lost_lock(key, names_key, label, held, reason);
                 self.add(reason, held, now);
             }
         }
@@ -121,11 +122,16 @@ impl LossLog {
     }
 
     /// The entry of `key` is left to expire. `cause` is the error of its last release.
-    pub(crate) fn left_to_expire(&self, key: &LockKey, cause: Option<&BackendError>) {
+    pub(crate) fn left_to_expire(
+        &self,
+        key: &LockKey,
+        label: MetricLabel,
+        cause: Option<&BackendError>,
+    ) {
         let now = Moment::now();
         let last = lock(&self.left_to_expire).replace(now);
         let is_first = last.is_none_or(|last| last.until(&now) >= QUIET);
-        telemetry::left_to_expire(key, is_first, cause);
+        telemetry::left_to_expire(key, label, is_first, cause);
     }
 
     /// Reports the losses of outages that are over. Called after renewals and acquisitions.

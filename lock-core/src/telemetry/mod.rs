@@ -8,17 +8,17 @@
 //!
 //! | Metric | Type | Labels |
 //! |---|---|---|
-//! | `fencelock_acquisitions_total` | counter | `outcome` |
-//! | `fencelock_wait_seconds` | histogram | `outcome` |
-//! | `fencelock_hold_seconds` | histogram | |
-//! | `fencelock_held_locks` | gauge | |
-//! | `fencelock_waiting_callers` | gauge | |
-//! | `fencelock_renewals_total` | counter | `outcome` |
-//! | `fencelock_losses_total` | counter | `reason` |
-//! | `fencelock_releases_total` | counter | `outcome` |
+//! | `fencelock_acquisitions_total` | counter | `name`, `outcome` |
+//! | `fencelock_wait_seconds` | histogram | `name`, `outcome` |
+//! | `fencelock_hold_seconds` | histogram | `name` |
+//! | `fencelock_held_locks` | gauge | `name` |
+//! | `fencelock_waiting_callers` | gauge | `name` |
+//! | `fencelock_renewals_total` | counter | `name`, `outcome` |
+//! | `fencelock_losses_total` | counter | `name`, `reason` |
+//! | `fencelock_releases_total` | counter | `name`, `outcome` |
+//! | `fencelock_reclaims_total` | counter | `name` |
 //! | `fencelock_slow_requests_total` | counter | |
 //! | `fencelock_recovery_pauses_total` | counter | |
-//! | `fencelock_reclaims_total` | counter | |
 //! | `fencelock_quorum_failures_total` | counter | `member` |
 #![cfg_attr(
     not(all(feature = "tracing", feature = "metrics")),
@@ -32,6 +32,18 @@ macro_rules! metric {
         metrics::$kind!($($key)*).$update($value);
         metrics_0_24::$kind!($($key)*).$update($value);
     }};
+}
+
+/// Reports a series of locks, whose label `name` is the [`MetricLabel`] in the second argument.
+#[cfg(feature = "metrics")]
+macro_rules! lock_metric {
+    ($kind:ident($series:literal, $label:expr $(, $($others:tt)+)?).$update:ident($value:expr)) => {
+        match $label.0 {
+            // If all labels are literals, `metrics` neither allocates nor hashes.
+            "" => metric!($kind($series, "name" => "" $(, $($others)+)?).$update($value)),
+            name => metric!($kind($series, "name" => name $(, $($others)+)?).$update($value)),
+        }
+    };
 }
 
 pub(crate) mod cause;
@@ -56,6 +68,20 @@ use crate::runtime::clock::Moment;
 use crate::types::error::{BackendError, LockError, LossReason};
 use crate::types::key::LockKey;
 use crate::types::ownership::Ownership;
+
+/// The kind of a lock in its metrics. Each held lock stores one, so it has no size without the
+/// `metrics` feature.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct MetricLabel(#[cfg(feature = "metrics")] &'static str);
+
+impl MetricLabel {
+    pub(crate) const fn new(name: &'static str) -> Self {
+        Self(
+            #[cfg(feature = "metrics")]
+            name,
+        )
+    }
+}
 
 /// Runs code of the application (a subscriber, a recorder, a waker) and catches its panic, because
 /// locks are renewed and guards are dropped around it.
@@ -92,32 +118,45 @@ pub(crate) fn in_current_span<F: Future>(work: F) -> F {
 }
 
 /// An acquisition ended, with all its attempts.
-pub(crate) fn acquired<T>(key: &LockKey, start: Moment, result: &Result<T, LockError>) {
+pub(crate) fn acquired<T>(
+    key: &LockKey,
+    label: MetricLabel,
+    start: Moment,
+    result: &Result<T, LockError>,
+) {
     let outcome = match result {
         Ok(_) => "acquired",
         Err(error) => outcome_of(error),
     };
-    catch_panic(|| record_acquisition(key, start, outcome));
+    catch_panic(|| record_acquisition(key, label, start, outcome));
 }
 
 /// The caller dropped an acquisition.
-pub(crate) fn cancelled(key: &LockKey, start: Moment) {
-    catch_panic(|| record_acquisition(key, start, "cancelled"));
+pub(crate) fn cancelled(key: &LockKey, label: MetricLabel, start: Moment) {
+    catch_panic(|| record_acquisition(key, label, start, "cancelled"));
 }
 
-fn record_acquisition(key: &LockKey, start: Moment, outcome: &'static str) {
+fn record_acquisition(key: &LockKey, label: MetricLabel, start: Moment, outcome: &'static str) {
     #[cfg(any(feature = "tracing", feature = "metrics"))]
     let waited = start.elapsed();
     #[cfg(feature = "tracing")]
     tracing::debug!(target: "fencelock", %key, outcome, ?waited, "acquire");
     #[cfg(feature = "metrics")]
     if outcome == "acquired" {
-        // With a literal label, `metrics` neither allocates nor hashes.
-        metric!(counter("fencelock_acquisitions_total", "outcome" => "acquired").increment(1));
-        metric!(histogram("fencelock_wait_seconds", "outcome" => "acquired").record(waited));
+        // The usual outcome is a literal, which is faster.
+        lock_metric!(
+            counter("fencelock_acquisitions_total", label, "outcome" => "acquired").increment(1)
+        );
+        lock_metric!(
+            histogram("fencelock_wait_seconds", label, "outcome" => "acquired").record(waited)
+        );
     } else {
-        metric!(counter("fencelock_acquisitions_total", "outcome" => outcome).increment(1));
-        metric!(histogram("fencelock_wait_seconds", "outcome" => outcome).record(waited));
+        lock_metric!(
+            counter("fencelock_acquisitions_total", label, "outcome" => outcome).increment(1)
+        );
+        lock_metric!(
+            histogram("fencelock_wait_seconds", label, "outcome" => outcome).record(waited)
+        );
     }
 }
 
@@ -130,56 +169,63 @@ pub(crate) fn waiting(key: &LockKey, pause: Duration) {
 }
 
 /// A renewal ended, automatic or requested, with or without a response.
-pub(crate) fn renewed(key: &LockKey, outcome: &'static str) {
+pub(crate) fn renewed(key: &LockKey, label: MetricLabel, outcome: &'static str) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::trace!(target: "fencelock", %key, outcome, "renew");
         #[cfg(feature = "metrics")]
-        metric!(counter("fencelock_renewals_total", "outcome" => outcome).increment(1));
+        lock_metric!(counter("fencelock_renewals_total", label, "outcome" => outcome).increment(1));
     });
 }
 
 /// Counts a caller that waits for a busy lock, until it is dropped.
-pub(crate) struct WaitingCaller(());
+pub(crate) struct WaitingCaller(MetricLabel);
 
 impl WaitingCaller {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(label: MetricLabel) -> Self {
         catch_panic(|| {
             #[cfg(feature = "metrics")]
-            metric!(gauge("fencelock_waiting_callers").increment(1.0));
+            lock_metric!(gauge("fencelock_waiting_callers", label).increment(1.0));
         });
-        Self(())
+        Self(label)
     }
 }
 
 impl Drop for WaitingCaller {
     fn drop(&mut self) {
+        let label = self.0;
         catch_panic(|| {
             #[cfg(feature = "metrics")]
-            metric!(gauge("fencelock_waiting_callers").decrement(1.0));
+            lock_metric!(gauge("fencelock_waiting_callers", label).decrement(1.0));
         });
     }
 }
 
 /// A lease begins.
-pub(crate) fn granted() {
+pub(crate) fn granted(label: MetricLabel) {
     #[cfg(feature = "metrics")]
-    catch_panic(|| metric!(gauge("fencelock_held_locks").increment(1.0)));
+    catch_panic(|| lock_metric!(gauge("fencelock_held_locks", label).increment(1.0)));
 }
 
 /// A lease ended after `held`.
-pub(crate) fn ended(held: Duration) {
+pub(crate) fn ended(label: MetricLabel, held: Duration) {
     catch_panic(|| {
         #[cfg(feature = "metrics")]
         {
-            metric!(histogram("fencelock_hold_seconds").record(held));
-            metric!(gauge("fencelock_held_locks").decrement(1.0));
+            lock_metric!(histogram("fencelock_hold_seconds", label).record(held));
+            lock_metric!(gauge("fencelock_held_locks", label).decrement(1.0));
         }
     });
 }
 
 /// A lock was lost after `held`. `names_key` allows the key at level info.
-pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: LossReason) {
+pub(crate) fn lost_lock(
+    key: &LockKey,
+    names_key: bool,
+    label: MetricLabel,
+    held: Duration,
+    reason: LossReason,
+) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         if names_key {
@@ -188,7 +234,10 @@ pub(crate) fn lost_lock(key: &LockKey, names_key: bool, held: Duration, reason: 
             tracing::debug!(target: "fencelock", %key, %reason, ?held, "lost");
         }
         #[cfg(feature = "metrics")]
-        metric!(counter("fencelock_losses_total", "reason" => reason_name(reason)).increment(1));
+        {
+            let reason = reason_name(reason);
+            lock_metric!(counter("fencelock_losses_total", label, "reason" => reason).increment(1));
+        }
     });
 }
 
@@ -239,18 +288,25 @@ pub(crate) fn spawned_work_refused() {
 }
 
 /// A lease was handed off to the next waiter of this process.
-pub(crate) fn handed_off(key: &LockKey) {
+pub(crate) fn handed_off(key: &LockKey, label: MetricLabel) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::debug!(target: "fencelock", %key, outcome = "passed_on", "release");
         #[cfg(feature = "metrics")]
-        metric!(counter("fencelock_releases_total", "outcome" => "passed_on").increment(1));
+        lock_metric!(
+            counter("fencelock_releases_total", label, "outcome" => "passed_on").increment(1)
+        );
     });
 }
 
 /// No release has succeeded, so the entry is left to expire. `is_first`: the first such case in
 /// this outage. `cause` is the error of the last release.
-pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&BackendError>) {
+pub(crate) fn left_to_expire(
+    key: &LockKey,
+    label: MetricLabel,
+    is_first: bool,
+    cause: Option<&BackendError>,
+) {
     if is_first {
         let report = Report {
             message: "too many releases failed; some locks stay busy until their ttl expires",
@@ -263,7 +319,9 @@ pub(crate) fn left_to_expire(key: &LockKey, is_first: bool, cause: Option<&Backe
         #[cfg(feature = "tracing")]
         tracing::debug!(target: "fencelock", %key, "an unreleased lock is left to expire");
         #[cfg(feature = "metrics")]
-        metric!(counter("fencelock_releases_total", "outcome" => "left_to_expire").increment(1));
+        lock_metric!(
+            counter("fencelock_releases_total", label, "outcome" => "left_to_expire").increment(1)
+        );
     });
 }
 
@@ -280,7 +338,7 @@ pub(crate) fn not_kept(error: &LockError) {
 }
 
 /// A release ended, with or without a response.
-pub(crate) fn released(key: &LockKey, result: &Result<Ownership, LockError>) {
+pub(crate) fn released(key: &LockKey, label: MetricLabel, result: &Result<Ownership, LockError>) {
     let outcome = match result {
         Ok(Ownership::Held) => "released",
         Ok(Ownership::Absent) => "expired",
@@ -292,10 +350,12 @@ pub(crate) fn released(key: &LockKey, result: &Result<Ownership, LockError>) {
         tracing::debug!(target: "fencelock", %key, outcome, "release");
         #[cfg(feature = "metrics")]
         if outcome == "released" {
-            // With a literal label, `metrics` neither allocates nor hashes.
-            metric!(counter("fencelock_releases_total", "outcome" => "released").increment(1));
+            // The usual outcome is a literal, which is faster.
+            lock_metric!(
+                counter("fencelock_releases_total", label, "outcome" => "released").increment(1)
+            );
         } else {
-            metric!(counter("fencelock_releases_total", "outcome" => outcome).increment(1));
+            lock_metric!(counter("fencelock_releases_total", label, "outcome" => outcome).increment(1));
         }
     });
 }
@@ -354,7 +414,7 @@ pub(crate) fn recovery_pause(error: &BackendError) {
 }
 
 /// The store had lost the entry of `key`, and has confirmed that nobody else has had the lock.
-pub(crate) fn reclaimed(key: &LockKey, names_key: bool) {
+pub(crate) fn reclaimed(key: &LockKey, names_key: bool, label: MetricLabel) {
     catch_panic(|| {
         #[cfg(feature = "tracing")]
         tracing::info!(
@@ -363,7 +423,7 @@ pub(crate) fn reclaimed(key: &LockKey, names_key: bool) {
             "a lock is still held after a restart or a failover of its store"
         );
         #[cfg(feature = "metrics")]
-        metric!(counter("fencelock_reclaims_total").increment(1));
+        lock_metric!(counter("fencelock_reclaims_total", label).increment(1));
     });
 }
 

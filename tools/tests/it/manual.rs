@@ -79,7 +79,10 @@ fn an_application_keeps_its_own_rustls_and_exports_our_metrics() {
     };
     let assert_works = |steps: &[&str]| {
         let output = run(steps);
-        output.assert(0, "fencelock_acquisitions_total{outcome=\"acquired\"} 1\n");
+        output.assert(
+            0,
+            "fencelock_acquisitions_total{name=\"\",outcome=\"acquired\"} 1\n",
+        );
         assert!(output.after("key exchange: ").contains("MLKEM"), "{output}");
     };
     project.add("rustls metrics-exporter-prometheus");

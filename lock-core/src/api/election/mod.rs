@@ -221,8 +221,8 @@ impl Election {
     /// leads. If several elections share a label, the gauge counts those in which this process
     /// leads.
     ///
-    /// The label is static, so that the number of series is bounded. Requires the `metrics`
-    /// feature.
+    /// The metrics of the election's lock get the same label. It is static, so that the number of
+    /// series is bounded. Requires the `metrics` feature.
     ///
     /// ```
     /// # #[fixtures::example(memory)]
@@ -232,6 +232,7 @@ impl Election {
     /// ```
     #[must_use]
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
+        self.lock = self.lock.with_metric_label(name);
         self.metric_label = Some(name);
         self
     }

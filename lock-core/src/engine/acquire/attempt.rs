@@ -291,6 +291,7 @@ impl PendingAttempt {
             self.options.timeouts(),
             self.sent.after(self.options.ttl()),
         )
+        .with_metric_label(self.options.metric_label())
     }
 
     /// Sends the request, and waits for the response until the timeout.

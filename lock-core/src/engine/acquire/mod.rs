@@ -28,7 +28,6 @@ use crate::policy::{GuardPolicy, LockOptions, ResolvedOptions, RetryCounter};
 use crate::runtime::boxed::boxed;
 use crate::runtime::clock::Moment;
 use crate::telemetry::cause::Keys;
-use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::{self, WaitingCaller};
 use crate::types::error::{LockError, LossReason};
 use crate::types::holder::Holder;
@@ -94,6 +93,9 @@ impl<'a> Acquirer<'a> {
         context.store.check_limit(key, at_most)?;
         context.store.check_open(key)?;
         let schedule = context.schedule(key)?;
+        // Not earlier, because the application may install its recorder after it has connected.
+        #[cfg(feature = "metrics")]
+        context.store.counters.register(resolved.metric_label());
         Ok(Self {
             context,
             schedule,
@@ -157,7 +159,7 @@ impl<'a> Acquirer<'a> {
         // task that tries in a loop does not starve other tasks, such as the holder.
         consume_budget().await;
         let start = Moment::now();
-        let reporter = OutcomeReporter::new(&self.context.store.losses, self.key, start);
+        let reporter = OutcomeReporter::new(self, start);
         let result = telemetry::in_acquire_span(self.key, acquire(start)).await;
         reporter.finish(result)
     }
@@ -228,7 +230,7 @@ impl<'a> Acquirer<'a> {
             }
             entered => NextStep::Attempt(entered),
         };
-        let _waiting = WaitingCaller::new();
+        let _waiting = WaitingCaller::new(self.resolved.metric_label());
         // Box the retry loop, so that the future stays small for the uncontended case.
         boxed(self.retry_until_granted(start, next)).await
     }
@@ -390,17 +392,15 @@ impl<'a> Acquirer<'a> {
 /// Reports the outcome of an acquisition to telemetry. If the acquisition's future is dropped,
 /// reports a cancellation.
 struct OutcomeReporter<'a> {
-    losses: &'a LossLog,
-    key: &'a LockKey,
+    acquirer: &'a Acquirer<'a>,
     start: Moment,
     is_reported: bool,
 }
 
 impl<'a> OutcomeReporter<'a> {
-    fn new(losses: &'a LossLog, key: &'a LockKey, start: Moment) -> Self {
+    fn new(acquirer: &'a Acquirer<'a>, start: Moment) -> Self {
         Self {
-            losses,
-            key,
+            acquirer,
             start,
             is_reported: false,
         }
@@ -409,8 +409,9 @@ impl<'a> OutcomeReporter<'a> {
     /// Reports `result` to telemetry, and returns it unchanged.
     fn finish(mut self, result: Result<NewLease, LockError>) -> Result<NewLease, LockError> {
         self.is_reported = true;
-        telemetry::acquired(self.key, self.start, &result);
-        self.losses.check();
+        let label = self.acquirer.resolved.metric_label();
+        telemetry::acquired(self.acquirer.key, label, self.start, &result);
+        self.acquirer.context.store.losses.check();
         result
     }
 }
@@ -418,7 +419,8 @@ impl<'a> OutcomeReporter<'a> {
 impl Drop for OutcomeReporter<'_> {
     fn drop(&mut self) {
         if !self.is_reported {
-            telemetry::cancelled(self.key, self.start);
+            let label = self.acquirer.resolved.metric_label();
+            telemetry::cancelled(self.acquirer.key, label, self.start);
         }
     }
 }

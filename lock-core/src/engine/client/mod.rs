@@ -27,6 +27,7 @@ use crate::engine::shutdown::{Call, InFlight};
 use crate::policy::Timeouts;
 use crate::runtime::timer;
 use crate::telemetry;
+use crate::telemetry::MetricLabel;
 use crate::telemetry::loss_log::LossLog;
 use crate::telemetry::outage_log::OutageLog;
 use crate::types::error::LockError;
@@ -81,6 +82,8 @@ pub(crate) struct StoreClient {
     backend: Arc<dyn LockBackend>,
     pub(crate) capabilities: Capabilities,
     wakeups: Option<Arc<dyn Wakeups>>,
+    #[cfg(feature = "metrics")]
+    pub(crate) counters: telemetry::counters::Counters,
     pub(crate) losses: LossLog,
     pub(crate) outages: OutageLog,
     pub(crate) pauses: Pauses,
@@ -106,6 +109,8 @@ impl StoreClient {
             capabilities: backend.capabilities(),
             wakeups: backend.wakeups(),
             backend,
+            #[cfg(feature = "metrics")]
+            counters: Default::default(),
             losses: LossLog::default(),
             outages: OutageLog::default(),
             pauses: Pauses::default(),
@@ -254,12 +259,17 @@ impl StoreClient {
     }
 
     /// Records the result of a release in the traces and metrics.
-    pub(crate) fn count_release(&self, key: &LockKey, response: &Result<Ownership, LockError>) {
+    pub(crate) fn count_release(
+        &self,
+        key: &LockKey,
+        label: MetricLabel,
+        response: &Result<Ownership, LockError>,
+    ) {
         match response {
             Ok(Ownership::Absent) if self.capabilities.resends => {
-                telemetry::released(key, &Ok(Ownership::Held));
+                telemetry::released(key, label, &Ok(Ownership::Held));
             }
-            _ => telemetry::released(key, response),
+            _ => telemetry::released(key, label, response),
         }
     }
 }

@@ -288,7 +288,7 @@ impl Lease {
             Some(State::new(old.validity.handed_off(), now))
         });
         let state = state?;
-        telemetry::handed_off(&self.key);
+        telemetry::handed_off(&self.key, self.options.metric_label());
         let lease = Arc::new(Self {
             context: Arc::clone(&self.context),
             schedule: Arc::clone(schedule),

@@ -120,7 +120,11 @@ impl Lease {
         let outcome = self.store().reclaim(request, budget).await;
         let is_held = matches!(outcome, Outcome::Answered(Ownership::Held));
         if is_held {
-            telemetry::reclaimed(&self.key, self.options.names_key());
+            telemetry::reclaimed(
+                &self.key,
+                self.options.names_key(),
+                self.options.metric_label(),
+            );
         } else if let Some(error) = outcome.error() {
             telemetry::reclaim_failed(error, Keys::of(&self.key, self.options.names_key()));
         }

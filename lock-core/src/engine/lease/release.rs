@@ -207,7 +207,7 @@ impl Lease {
         });
         outcome.map(|outcome| {
             let response = outcome.into_result(&self.key);
-            store.count_release(&self.key, &response);
+            store.count_release(&self.key, self.options.metric_label(), &response);
             response
         })
     }
@@ -274,6 +274,7 @@ impl Lease {
             latest_expiry,
             releasing,
         )
+        .with_metric_label(self.options.metric_label())
     }
 
     /// Ends the lease for a hand-over, and leaves the entry in the store for the process that takes

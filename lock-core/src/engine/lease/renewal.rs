@@ -69,7 +69,7 @@ impl Lease {
         head: Option<QueueHead>,
         now: Moment,
     ) {
-        self.store().losses.granted();
+        self.store().losses.granted(self.options.metric_label());
         let generation = head.map_or(0, |head| head.attach_lease(self));
         self.reschedule(call, || {
             let mut state = self.state();
@@ -330,7 +330,7 @@ impl Lease {
     /// Schedules a retry for a renewal that was in flight when the task that sent it was dropped.
     /// That happens if the backend panics, the runtime shuts down, or the `Locks` is shut down.
     pub(super) fn abandon_renewal(self: &Arc<Self>) {
-        telemetry::renewed(&self.key, "unknown");
+        telemetry::renewed(&self.key, self.options.metric_label(), "unknown");
         let mut state = self.state();
         state.is_updating = false;
         state.route = Route::Alone;

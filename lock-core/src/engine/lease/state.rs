@@ -230,7 +230,8 @@ impl Drop for DeferredNotify<'_> {
         if let Some((lease, granted, reason)) = self.ended {
             let log = &lease.store().losses;
             let names_key = lease.options.names_key();
-            log.ended(&lease.key, names_key, granted, reason);
+            let label = lease.options.metric_label();
+            log.ended(&lease.key, names_key, label, granted, reason);
         }
     }
 }

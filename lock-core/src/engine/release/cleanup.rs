@@ -26,6 +26,7 @@ use crate::runtime::boxed::boxed;
 use crate::runtime::clock::{Deadline, Moment};
 use crate::runtime::spawner::{END_LIMIT, EndDelay, Job};
 use crate::runtime::timer;
+use crate::telemetry::MetricLabel;
 use crate::types::error::BackendError;
 use crate::types::key::LockKey;
 use crate::types::owner::Owner;
@@ -54,6 +55,7 @@ pub(crate) struct CleanupGuard<'a, K: UntilResponse = ()> {
     key: &'a LockKey,
     owner: &'a Owner,
     timeouts: Timeouts,
+    metric_label: MetricLabel,
     latest_expiry: Deadline,
     may_appear_later: bool,
     /// A value that is kept alive until the first release request gets a response or fails. For
@@ -71,6 +73,7 @@ struct BackgroundRelease<K> {
     key: LockKey,
     owner: Owner,
     timeouts: Timeouts,
+    metric_label: MetricLabel,
     /// The latest time at which the entry expires if no release reaches the store.
     latest_expiry: Deadline,
     /// Whether the attempt that creates the entry may still be in transit. If so, one release is
@@ -153,12 +156,19 @@ impl<'a, K: UntilResponse> CleanupGuard<'a, K> {
             key,
             owner,
             timeouts,
+            metric_label: MetricLabel::default(),
             latest_expiry,
             may_appear_later: false,
             is_repeated: keep.is_none(),
             keep,
             is_done: false,
         }
+    }
+
+    /// Counts the release under `label`.
+    pub(crate) fn with_metric_label(mut self, label: MetricLabel) -> Self {
+        self.metric_label = label;
+        self
     }
 
     /// Records that the attempt was granted. The attempt is thus no longer in transit, so the
@@ -202,6 +212,7 @@ impl<'a, K: UntilResponse> CleanupGuard<'a, K> {
             key: self.key.clone(),
             owner: self.owner.clone(),
             timeouts: self.timeouts,
+            metric_label: self.metric_label,
             latest_expiry: self.latest_expiry,
             may_appear_later: self.may_appear_later,
             is_repeated: self.is_repeated,
@@ -257,7 +268,7 @@ impl<K: UntilResponse> Job for BackgroundRelease<K> {
         if !last.is_answered() {
             self.store
                 .losses
-                .left_to_expire(&self.key, self.error.as_ref());
+                .left_to_expire(&self.key, self.metric_label, self.error.as_ref());
         }
     }
 }
@@ -291,7 +302,11 @@ impl<K: UntilResponse> BackgroundRelease<K> {
                 break;
             }
             if is_missing && !store.abandoned.contains(&self.owner) {
-                return store.losses.left_to_expire(&self.key, self.error.as_ref());
+                return store.losses.left_to_expire(
+                    &self.key,
+                    self.metric_label,
+                    self.error.as_ref(),
+                );
             }
         }
         // The attempt got no response. If it was slow, or the store is slow now, its write may
@@ -412,7 +427,8 @@ impl<K: UntilResponse> BackgroundRelease<K> {
                 Outcome::Answered(_) if is_repeated => Ok(Ownership::Held),
                 outcome => outcome.into_result(&self.key),
             };
-            self.store.count_release(&self.key, &response);
+            self.store
+                .count_release(&self.key, self.metric_label, &response);
         }
         release_outcome
     }

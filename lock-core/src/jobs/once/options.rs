@@ -107,8 +107,8 @@ impl OncePer {
     }
 
     /// Reports each call in the metrics `fencelock_job_*`, with `name` as the value of the label
-    /// `name`. The value is static, so that the number of series is bounded. Requires the `metrics`
-    /// feature.
+    /// `name`. The metrics of the job's lock get the same label. The value is static, so that the
+    /// number of series is bounded. Requires the `metrics` feature.
     ///
     /// A [repeated](Self::spawn) job also reports `fencelock_job_due_timestamp_seconds`. The value
     /// is initially the start time in the current period. It advances when a period is done on any
@@ -129,6 +129,7 @@ impl OncePer {
     /// | `unrecorded` | the store failed after a success |
     /// | `no_result` | an earlier run has left no result, as after a crash |
     pub fn with_metric_label(mut self, name: &'static str) -> Self {
+        self.lock = self.lock.with_metric_label(name);
         self.metric_label = Some(name);
         self
     }
