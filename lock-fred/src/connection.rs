@@ -287,7 +287,7 @@ fn readable(details: &str) -> String {
         let variant = variant.trim_start_matches("Other(OtherError(");
         let name = variant.split(|c: char| !c.is_alphabetic()).next();
         let name = name.unwrap_or_default();
-        let name = name.strip_suffix("Context").unwrap_or(name);
+        let name = name.trim_suffix("Context");
         let mut words = String::from("invalid peer certificate:");
         for letter in name.chars() {
             if letter.is_uppercase() {

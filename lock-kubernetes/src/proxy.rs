@@ -28,7 +28,7 @@ pub(crate) fn is_exempt(
         format!(":{}", server.port_u16().unwrap_or(443)),
     );
     let matches = |entry: &str| {
-        let entry = entry.strip_suffix(&port).unwrap_or(entry);
+        let entry = entry.trim_suffix(&port);
         let matcher = Matcher::builder()
             .all("http://proxy")
             .no(entry.trim_start_matches('*'));

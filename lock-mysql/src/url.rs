@@ -49,7 +49,7 @@ pub(crate) enum Mode {
 impl Url {
     pub(crate) fn parse(text: &str) -> Result<Self, BackendError> {
         let text = text.trim();
-        let parts = UrlParts::split(text.strip_prefix("jdbc:").unwrap_or(text));
+        let parts = UrlParts::split(text.trim_prefix("jdbc:"));
         let form = |why| invalid_url(format!("{why}: {FORM}"));
         let scheme = parts.scheme.split('+').next().unwrap_or_default();
         if !SCHEMES.contains(&&*scheme.to_ascii_lowercase()) || !parts.has_authority {

@@ -32,7 +32,7 @@ pub(super) fn split(text: &str) -> Vec<String> {
 pub(super) fn scheme(url: &str) -> Option<&str> {
     let (scheme, _) = url.split_once(":/")?;
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '+' | '-' | '.');
-    let last = scheme.strip_prefix("jdbc:").unwrap_or(scheme);
+    let last = scheme.trim_prefix("jdbc:");
     (!last.is_empty() && last.chars().all(is_allowed)).then_some(scheme)
 }
 

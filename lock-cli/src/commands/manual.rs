@@ -43,7 +43,7 @@ fn for_man(command: Command) -> Command {
         return command;
     };
     let is_prose = |line: &str| {
-        let text = line.strip_prefix("  ").unwrap_or(line);
+        let text = line.trim_prefix("  ");
         !text.is_empty() && !text.starts_with(' ') && !text.contains("  ")
     };
     let (mut text, mut previous) = (String::new(), "");

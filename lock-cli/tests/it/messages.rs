@@ -27,7 +27,7 @@ fn wait_for(stage: &Stage, text: &str, count: usize) {
     eventually(text, || {
         let log = fs::read_to_string(stage.path("log")).unwrap();
         // For the report of a test that fails.
-        print!("{}", log.strip_prefix(&shown).unwrap_or(&log));
+        print!("{}", log.trim_prefix(&shown));
         shown = log;
         shown.matches(text).count() >= count
     });

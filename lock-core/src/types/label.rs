@@ -22,9 +22,7 @@ fn label(host: &str, pid: u32) -> String {
 
 /// The whole characters of `text` that fit into `bytes`.
 pub(crate) fn shortened(mut text: String, bytes: usize) -> String {
-    while text.len() > bytes {
-        text.pop();
-    }
+    text.truncate(text.floor_char_boundary(bytes));
     text
 }
 

@@ -20,7 +20,7 @@ pub(super) struct Parts {
 pub(super) fn split(text: &str, is_known: impl Fn(&str) -> bool) -> Result<Parts, Advice> {
     // A URL from a file ends with a newline. In the other form, a last space may be escaped.
     let url = text.trim();
-    let url = url.strip_prefix("jdbc:").unwrap_or(url).split_once("://");
+    let url = url.trim_prefix("jdbc:").split_once("://");
     // In `postgresql+psycopg2://`, the second word names a client library.
     let is_ours =
         |scheme: &str| matches!(scheme.split('+').next(), Some("postgres" | "postgresql"));
@@ -116,7 +116,7 @@ fn split_words(text: &str) -> Result<Pairs, Advice> {
         }
         let after = after.trim_start();
         let (is_quoted, mut value) = (after.starts_with('\''), String::new());
-        let mut characters = after.strip_prefix('\'').unwrap_or(after).chars();
+        let mut characters = after.trim_prefix('\'').chars();
         loop {
             match characters.next() {
                 None if is_quoted => return Err("a quote is not closed"),

@@ -124,7 +124,7 @@ impl Reader {
 /// Whether the server's `options`, such as `-c role=app`, can change the schema of the lock table.
 fn selects_schema(options: &str) -> bool {
     options.split_whitespace().any(|word| {
-        let setting = word.strip_prefix("-c").unwrap_or(word);
+        let setting = word.trim_prefix("-c");
         let setting = setting.trim_start_matches('-').replace('-', "_");
         let setting = setting.to_ascii_lowercase();
         setting.contains("search_path=") || setting.starts_with("role=")

@@ -344,7 +344,7 @@ impl Failure {
 impl From<BackendError> for Failure {
     fn from(error: BackendError) -> Self {
         let text = error.summary();
-        let text = text.strip_prefix("cannot connect to ").unwrap_or(text);
+        let text = text.trim_prefix("cannot connect to ");
         let kind = match error.kind() {
             BackendErrorKind::Permanent => FailureKind::Rejected,
             _ => FailureKind::NotSent,

@@ -23,7 +23,7 @@ fn promises_in(file: &str) -> Vec<Promise> {
             is_new = true;
             continue;
         };
-        let text = text.strip_prefix(' ').unwrap_or(text);
+        let text = text.trim_prefix(' ');
         let number = text
             .split_once(". ")
             .map(|(number, _)| number.parse::<u8>());

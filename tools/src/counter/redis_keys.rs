@@ -12,7 +12,7 @@ pub(super) async fn remove(name: &str, urls: &[String]) -> Result<()> {
         .set_connection_timeout(Some(ANSWER))
         .set_response_timeout(Some(ANSWER));
     for url in urls {
-        let Ok(client) = Client::open(url.strip_prefix("fred+").unwrap_or(url)) else {
+        let Ok(client) = Client::open(url.trim_prefix("fred+")) else {
             continue;
         };
         let connection = client.get_multiplexed_async_connection_with_config(&config);

@@ -48,7 +48,7 @@ fn parse_without_overflow(whole: &str) -> Result<Duration, DurationError> {
     loop {
         let rest = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let rest = rest.trim_start_matches(char::is_alphabetic);
-        let part = humantime::parse_duration(text.strip_suffix(rest).unwrap_or(text))?;
+        let part = humantime::parse_duration(text.trim_suffix(rest))?;
         sum = sum.checked_add(part).ok_or(DurationError::NumberOverflow)?;
         if rest.trim().is_empty() {
             return humantime::parse_duration(whole);

@@ -176,7 +176,7 @@ impl Broken {
             Flaw::LocksNamesWithoutPrefix => key.name().to_owned(),
             Flaw::NormalizesNames => text.replace("e\u{301}", "\u{e9}"),
             Flaw::MatchesPatterns => {
-                let start = text.strip_suffix('_').unwrap_or(text);
+                let start = text.trim_suffix('_');
                 let is_match = |other: &String| {
                     start != text && other.starts_with(start) && other.len() == text.len()
                 };
