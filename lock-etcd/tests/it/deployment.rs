@@ -1,6 +1,5 @@
 //! The deployment cases of lock-testkit.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::io::Write as _;
 use std::process::Stdio;
@@ -133,7 +132,7 @@ impl Deployment for WithUsers {
         ports: &[u16],
         password: Password,
     ) -> Result<EtcdBackend, BackendError> {
-        let ask = move || ready(Ok::<_, Infallible>((String::new(), password.get())));
+        let ask = move || ready(Ok::<_, !>((String::new(), password.get())));
         let builder = EtcdBackend::builder(url("app@", ports));
         builder.with_credentials(ask).connect().await
     }

@@ -1,7 +1,6 @@
 //! Locks under a quota of Leases, a Role for one Lease, and API priority and fairness.
 
 use std::assert_matches;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -120,7 +119,7 @@ async fn a_refused_request_is_not_repeated_before_its_retry_after() {
         let response = http::Response::builder()
             .status(429)
             .header("Retry-After", "5");
-        Ok::<_, Infallible>(response.body(Full::<Bytes>::default()).unwrap())
+        Ok::<_, !>(response.body(Full::<Bytes>::default()).unwrap())
     };
     let backend = KubernetesBackend::new("shop", Arc::clone(&sent), refuse).unwrap();
     for _ in 0..120 {

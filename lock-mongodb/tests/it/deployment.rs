@@ -1,6 +1,5 @@
 //! The deployment cases of lock-testkit, on replica sets of three.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Mutex;
 
@@ -84,7 +83,7 @@ impl Deployment for Primary {
         password: Password,
     ) -> Result<MongodbBackend, BackendError> {
         let user = self.0.clone();
-        let ask = move || ready(Ok::<_, Infallible>((user.clone(), password.get())));
+        let ask = move || ready(Ok::<_, !>((user.clone(), password.get())));
         let builder = MongodbBackend::builder(url(ports)).with_credentials(ask);
         builder.connect().await
     }

@@ -1,6 +1,5 @@
 //! Logins, permissions and TLS.
 
-use std::convert::Infallible;
 use std::future::ready;
 
 use lock_core::backend::BackendErrorCause;
@@ -102,7 +101,7 @@ async fn a_function_gives_the_login_for_a_url_without_one_or_only_the_password()
         (SECURE.url().replace("app:secret@", ""), "app"),
         (SECURE.url().replace(":secret", ""), ""),
     ] {
-        let ask = move || ready(Ok::<_, Infallible>((user.to_owned(), "secret".to_owned())));
+        let ask = move || ready(Ok::<_, !>((user.to_owned(), "secret".to_owned())));
         let backend = MongodbBackend::builder(url).with_credentials(ask).connect();
         let locks = Locks::new(backend.await.unwrap()).with_ttl(300 * SECOND);
         let lock = locks.lock(new_name()).with_op_timeout(30 * SECOND);

@@ -1,6 +1,5 @@
 //! The deployment cases that need more than a server and a client. `conformance` has the others.
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::net::Ipv4Addr;
 use std::sync::Mutex;
@@ -86,7 +85,7 @@ impl Deployment for OneServer {
         password: Password,
     ) -> Result<MysqlBackend, BackendError> {
         let user = self.0.clone();
-        let ask = move || ready(Ok::<_, Infallible>((user.clone(), password.get())));
+        let ask = move || ready(Ok::<_, !>((user.clone(), password.get())));
         MysqlBackend::builder(url(ports[0]))
             .with_credentials(ask)
             .connect()

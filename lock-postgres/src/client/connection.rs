@@ -1,6 +1,5 @@
 //! A connection of tokio-postgres, and the task that reads its messages.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -28,7 +27,7 @@ pub(super) struct ClientConnection {
     unreplicated: Arc<AtomicU64>,
     /// The task that reads the messages holds the receiver, so each side notices when the other
     /// ends.
-    alive: watch::Sender<Option<Infallible>>,
+    alive: watch::Sender<Option<!>>,
 }
 
 impl ClientConnection {

@@ -3,7 +3,6 @@
 //! At login, a client gets a process ID for cancelling requests. The server sends the ID of the
 //! session's process. A pooler makes one up, because the client may use any of its sessions.
 
-use std::convert::Infallible;
 use std::future::{Ready, ready};
 use std::io;
 use std::pin::Pin;
@@ -65,8 +64,8 @@ struct NoHandshake;
 
 impl<'a> TlsConnect<Recorder<'a>> for NoHandshake {
     type Stream = Recorder<'a>;
-    type Error = Infallible;
-    type Future = Ready<Result<Recorder<'a>, Infallible>>;
+    type Error = !;
+    type Future = Ready<Result<Recorder<'a>, !>>;
 
     fn connect(self, stream: Recorder<'a>) -> Self::Future {
         ready(Ok(stream))

@@ -12,7 +12,6 @@ mod pace;
 mod probe;
 mod round_trips;
 
-use std::convert::Infallible;
 use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -49,7 +48,7 @@ pub(crate) struct Serial {
     shared: Arc<Shared>,
     login: Option<Login>,
     /// Ends the task when it is dropped.
-    _alive: oneshot::Sender<Infallible>,
+    _alive: oneshot::Sender<!>,
 }
 
 #[derive(Default)]

@@ -1,6 +1,5 @@
 //! The deployment cases of lock-testkit, with connections of our own.
 
-use std::convert::Infallible;
 use std::future::ready;
 
 use lock_core::BackendError;
@@ -99,7 +98,7 @@ impl<const HAS_STANDBY: bool> Deployment for Servers<HAS_STANDBY> {
         ports: &[u16],
         password: Password,
     ) -> Result<PostgresBackend, BackendError> {
-        let ask = move || ready(Ok::<_, Infallible>((String::new(), password.get())));
+        let ask = move || ready(Ok::<_, !>((String::new(), password.get())));
         let builder = PostgresBackend::builder(url("app", ports));
         builder.with_credentials(ask).connect().await
     }

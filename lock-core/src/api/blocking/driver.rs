@@ -1,7 +1,6 @@
 //! The background thread of the blocking locks. It runs their calls, their renewals, and the tasks
 //! of the store's client. The caller's own code runs on the caller's thread.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::panic::resume_unwind;
 use std::sync::mpsc;
@@ -16,7 +15,7 @@ use crate::types::error::{BackendError, LockError};
 pub(super) struct Driver {
     runtime: Handle,
     /// Dropping this sender stops the thread.
-    alive: Option<oneshot::Sender<Infallible>>,
+    alive: Option<oneshot::Sender<!>>,
     thread: Option<JoinHandle<()>>,
 }
 

@@ -1,6 +1,5 @@
 //! One term of a leader.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -189,7 +188,7 @@ impl Term {
         let running = Running::begin(&self.work);
         let future = future.inspect(|_| drop(running));
         let loss = async {
-            let never = pin!(pending::<Infallible>());
+            let never = pin!(pending::<!>());
             let Err(lost) = run_while_held(never, self.lost(), || self.loss.check()).await;
             lost
         };

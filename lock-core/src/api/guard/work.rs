@@ -1,6 +1,5 @@
 //! Work under a guard: how it is cancelled by a loss and counted for a stop, and how its lock ends.
 
-use std::convert::Infallible;
 use std::future::{Future, pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -50,7 +49,7 @@ impl LockGuard {
             if is_refused {
                 return self.refusal();
             }
-            let never = pin!(pending::<Infallible>());
+            let never = pin!(pending::<!>());
             let Err(lost) = run_while_held(never, self.lost(), || self.check()).await;
             lost
         };

@@ -1,6 +1,5 @@
 //! The guard of several locks.
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::pin::{Pin, pin};
 use std::time::Duration;
@@ -100,7 +99,7 @@ impl LockSetGuard {
     /// ```
     pub async fn lost(&self) -> LossReason {
         let mut watch = LossWatch::new(&self.guards);
-        let Err(loss) = watch.run(pending::<Infallible>()).await;
+        let Err(loss) = watch.run(pending::<!>()).await;
         loss.reason
     }
 
@@ -140,7 +139,7 @@ impl LockSetGuard {
             if let Some(first) = refused {
                 return first.refusal();
             }
-            let never = pin!(pending::<Infallible>());
+            let never = pin!(pending::<!>());
             let Err(loss) = LossWatch::new(&self.guards).run(never).await;
             loss.into()
         };

@@ -1,6 +1,5 @@
 //! One value for each tokio runtime.
 
-use std::convert::Infallible;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, Weak};
@@ -104,7 +103,7 @@ struct Runtime {
     id: Id,
     state: Arc<RuntimeState>,
     /// Ends the task when it is dropped.
-    _task: oneshot::Sender<Infallible>,
+    _task: oneshot::Sender<!>,
 }
 
 #[derive(Default)]

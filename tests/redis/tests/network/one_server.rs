@@ -1,6 +1,5 @@
 //! The deployment cases of lock-testkit on one plain server.
 
-use std::convert::Infallible;
 use std::sync::Mutex;
 
 use lock_testkit::deployment::{self, Password, User, UserChange};
@@ -104,7 +103,7 @@ impl<const RESP: u8> deployment::Deployment for Defaults<RESP> {
         ports: &[u16],
         password: Password,
     ) -> Result<Backend, BackendError> {
-        let ask = move || std::future::ready(Ok::<_, Infallible>(("app".into(), password.get())));
+        let ask = move || std::future::ready(Ok::<_, !>(("app".into(), password.get())));
         Self::builder(ports).with_credentials(ask).connect().await
     }
 }

@@ -1,6 +1,5 @@
 //! The password or the permissions of a user change while it holds a lock.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -144,7 +143,7 @@ async fn rotating_client(server: &RedisServer, is_native: bool) -> (Backend, Arc
     let mut builder = unpaused(Backend::builder(server.url())).with_credentials(move || {
         let is_first = counter.fetch_add(1, Ordering::SeqCst) == 0;
         let user = if is_first { "old" } else { "new" };
-        std::future::ready(Ok::<_, Infallible>((user.to_owned(), "pw".to_owned())))
+        std::future::ready(Ok::<_, !>((user.to_owned(), "pw".to_owned())))
     });
     if is_native {
         builder = builder.with_native_commands();
@@ -201,7 +200,7 @@ async fn a_revoked_permission_for_asking_causes_a_login_with_the_current_credent
     let current = Arc::clone(&user);
     let builder = unpaused(Backend::cluster(cluster.urls())).with_credentials(move || {
         let user = (*current.lock().unwrap()).to_owned();
-        std::future::ready(Ok::<_, Infallible>((user, "pw".to_owned())))
+        std::future::ready(Ok::<_, !>((user, "pw".to_owned())))
     });
     let backend = builder.connect().await.unwrap();
     let lock = key("k");

@@ -1,6 +1,5 @@
 //! Record format 1 in the Leases of a fake API server.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex};
 
 use fencelock::KubernetesBackend;
@@ -29,7 +28,7 @@ fn answer(lease: &mut Value, request: &Request<Vec<u8>>) -> Response<String> {
 fn serve(lease: Value) -> (Lease, KubernetesBackend) {
     let lease = Lease::new(Mutex::new(lease));
     let send = |lease: Lease, request| async move {
-        Ok::<_, Infallible>(answer(&mut lease.lock().unwrap(), &request))
+        Ok::<_, !>(answer(&mut lease.lock().unwrap(), &request))
     };
     let backend = KubernetesBackend::new("shop", Arc::clone(&lease), send).unwrap();
     (lease, backend.without_wakeups())
