@@ -7,6 +7,7 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
+use std::mem::DropGuard;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -126,19 +127,11 @@ impl<H: Held, L: Future<Output = LockError>, F: Future> Future for OwnedBody<'_,
             Err(panic) => {
                 this.held.after_panic(this.body.as_mut());
                 let _work = this.work.take();
-                let _body = ClearOnDrop(this.body);
+                // Dropped during the panic, so that its destructors see `thread::panicking`.
+                let _body = DropGuard::new(this.body, clear);
                 resume_unwind(panic)
             }
         }
-    }
-}
-
-/// Drops a body during a panic, so that its destructors see [`std::thread::panicking`].
-struct ClearOnDrop<'a, F>(Pin<&'a mut Option<F>>);
-
-impl<F> Drop for ClearOnDrop<'_, F> {
-    fn drop(&mut self) {
-        clear(self.0.as_mut());
     }
 }
 

@@ -1,5 +1,6 @@
 //! [`Locks`]: creates locks on a backend, with a common prefix and default options.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -279,7 +280,9 @@ impl Locks {
                 .store(true, Ordering::SeqCst);
         }
         let done = pin!(async {
-            let closing = CloseOnDrop(&self.context);
+            // The locks are released even if this future is dropped, which happens if the body of a
+            // job has started the shutdown.
+            let closing = DropGuard::new(&self.context, |context| context.close(Lease::shut_down));
             // No body is polled from now on, so none can succeed after its lock was released.
             let polls = pin!(
                 store
@@ -314,15 +317,5 @@ impl Locks {
         self.context.leases().iter().for_each(Lease::end_linger);
         let idle = pin!(self.context.store.idle());
         timer::timeout(limit, idle).await.is_some()
-    }
-}
-
-/// Releases all locks when it is dropped. So a shutdown that has stopped the bodies of jobs
-/// continues even if its own future is dropped, which happens if such a body started the shutdown.
-struct CloseOnDrop<'a>(&'a Context);
-
-impl Drop for CloseOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.close(Lease::shut_down);
     }
 }
