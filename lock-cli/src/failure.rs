@@ -36,10 +36,10 @@ impl Failure {
 }
 
 /// The statement that creates the table of the locks.
-#[cfg(feature = "postgres")]
-pub(crate) const TABLE: &str = fencelock::PostgresBackend::TABLE;
-#[cfg(not(feature = "postgres"))]
-pub(crate) const TABLE: &str = "";
+pub(crate) const TABLE: &str = cfg_select! {
+    feature = "postgres" => fencelock::PostgresBackend::TABLE,
+    _ => "",
+};
 
 /// Adds context that only the CLI has to a library error: the password file in use, or the
 /// statement that creates a missing table.

@@ -64,10 +64,10 @@ impl Moment {
     /// Reads both clocks. It never panics, so a destructor may call it.
     #[must_use]
     pub fn now() -> Self {
-        #[cfg(not(feature = "test-util"))]
-        let (running, boot) = (tokio_now(), since_boot());
-        #[cfg(feature = "test-util")]
-        let (running, boot) = in_a_test();
+        let (running, boot) = cfg_select! {
+            feature = "test-util" => in_a_test(),
+            _ => (tokio_now(), since_boot()),
+        };
         Self {
             running: Reading::of(running),
             boot,

@@ -90,31 +90,25 @@ pub(crate) fn catch_panic(code: impl FnOnce()) {
 }
 
 /// Runs `acquire` in its own span.
-#[cfg(feature = "tracing")]
 pub(crate) fn in_acquire_span<F: Future>(
     key: &LockKey,
     acquire: F,
 ) -> impl Future<Output = F::Output> {
-    use tracing::Instrument;
-    acquire.instrument(tracing::debug_span!(target: "fencelock", "acquire", %key))
-}
-
-/// Runs `acquire`.
-#[cfg(not(feature = "tracing"))]
-pub(crate) fn in_acquire_span<F: Future>(_: &LockKey, acquire: F) -> F {
-    acquire
+    cfg_select! {
+        feature = "tracing" => {
+            let span = tracing::debug_span!(target: "fencelock", "acquire", %key);
+            tracing::Instrument::instrument(acquire, span)
+        }
+        _ => acquire,
+    }
 }
 
 /// Runs `work` in the span that is current now, even if another task polls it.
-#[cfg(feature = "tracing")]
 pub(crate) fn in_current_span<F: Future>(work: F) -> impl Future<Output = F::Output> {
-    tracing::Instrument::in_current_span(work)
-}
-
-/// Runs `work`.
-#[cfg(not(feature = "tracing"))]
-pub(crate) fn in_current_span<F: Future>(work: F) -> F {
-    work
+    cfg_select! {
+        feature = "tracing" => tracing::Instrument::in_current_span(work),
+        _ => work,
+    }
 }
 
 /// An acquisition ended, with all its attempts.

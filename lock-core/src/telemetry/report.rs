@@ -117,12 +117,12 @@ impl Report<'_> {
 
 /// Whether a tracing subscriber receives the events of this thread.
 pub(crate) fn has_subscriber() -> bool {
-    #[cfg(feature = "tracing")]
-    return !tracing::dispatcher::get_default(|dispatcher| {
-        dispatcher.is::<tracing::subscriber::NoSubscriber>()
-    });
-    #[cfg(not(feature = "tracing"))]
-    false
+    cfg_select! {
+        feature = "tracing" => !tracing::dispatcher::get_default(|dispatcher| {
+            dispatcher.is::<tracing::subscriber::NoSubscriber>()
+        }),
+        _ => false,
+    }
 }
 
 /// Prints `line`, unless it was printed recently or there were too many other lines.

@@ -131,10 +131,10 @@ pub(crate) fn boot() -> io::Result<Option<(String, i128)>> {
 
 /// The clock that cannot be set, and that counts the time in which the system is suspended.
 pub(crate) fn since_boot() -> Option<Duration> {
-    #[cfg(target_os = "linux")]
-    let clock = nix::time::ClockId::CLOCK_BOOTTIME;
-    #[cfg(not(target_os = "linux"))]
-    let clock = nix::time::ClockId::CLOCK_MONOTONIC;
+    let clock = cfg_select! {
+        target_os = "linux" => nix::time::ClockId::CLOCK_BOOTTIME,
+        _ => nix::time::ClockId::CLOCK_MONOTONIC,
+    };
     clock.now().ok().map(Duration::from)
 }
 
