@@ -1,6 +1,6 @@
 //! A failover of Redis with many locks, which waits for the default recovery pause. It needs many
 //! round trips within one time limit, so no other program may run at the same time.
-#![cfg(all(feature = "fred-cluster", feature = "redis-cluster", unix))]
+#![cfg(all(feature = "fred", feature = "redis", unix))]
 #![allow(
     clippy::arithmetic_side_effects,
     clippy::expect_used,

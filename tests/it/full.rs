@@ -12,7 +12,7 @@
 mod alerts;
 #[cfg(feature = "files")]
 mod child;
-#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
+#[cfg(all(feature = "fred", feature = "redis"))]
 #[allow(
     dead_code,
     unused_imports,
@@ -21,7 +21,7 @@ mod child;
 )]
 mod support;
 
-#[cfg(all(feature = "fred-cluster", feature = "redis-cluster"))]
+#[cfg(all(feature = "fred", feature = "redis"))]
 mod deployments {
     mod interop;
     mod quorum;

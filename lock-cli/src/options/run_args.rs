@@ -50,7 +50,7 @@ pub(crate) struct Run {
     ///
     /// Use the same N everywhere, because the smallest one applies. With --every, N commands can
     /// succeed in each interval.
-    #[arg(long = "permits", visible_alias = "at-most", value_name = "N")]
+    #[arg(long = "permits", alias = "at-most", value_name = "N")]
     #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) at_most: Option<u32>,
 
@@ -99,7 +99,7 @@ pub(crate) struct Run {
     pub(crate) every: Option<Duration>,
 
     /// The same as --every, with --ttl as the interval
-    #[arg(long, hide_short_help = true)]
+    #[arg(long, hide = true)]
     pub(crate) leave_to_expire: bool,
 
     /// Do not run again in this period, even if the command fails

@@ -234,8 +234,7 @@ macro_rules! public_backend {
             /// Returns a builder for a cluster. `nodes` are the URLs of some nodes, from which the
             /// backend discovers the others. All nodes must accept the same credentials.
             ///
-            /// This method needs fencelock's feature `redis-cluster` or `fred-cluster`. A
-            /// `redis-cluster://` URL does the same, and needs neither.
+            /// A `redis-cluster://` URL does the same.
             ///
             /// While a slot migrates to another node, its held locks are renewed and released as
             /// usual. An attempt on a free lock may fail with a transient error.
@@ -251,7 +250,6 @@ macro_rules! public_backend {
             #[doc = concat!("let backend = ", $crate_name, "::", stringify!($Backend), "::cluster(nodes).connect().await?;")]
             /// # fixtures::examples::take_a_lock_on(backend).await }
             /// ```
-            #[cfg(feature = "cluster")]
             pub fn cluster(nodes: impl IntoIterator<Item = impl Into<String>>) -> $Builder {
                 let nodes = nodes.into_iter().map(Into::into).collect();
                 $Builder::new($crate::Servers::Cluster(nodes))

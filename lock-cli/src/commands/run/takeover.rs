@@ -16,7 +16,7 @@ pub(super) fn check(run: &Run) -> Result<(), Failure> {
     };
     if run.once_per.is_some() || run.interval().is_some() {
         return Err(Failure::usage(
-            "--takeover-delay cannot be used with --once-per, --every or --leave-to-expire: a \
+            "--takeover-delay cannot be used with --once-per or --every: a \
              store that loses the lock also loses the record of the last run",
         ));
     }
