@@ -116,10 +116,10 @@ fn why_not<F: Fixture>(case: Case) -> Option<String> {
     }
     let lacks = case.lacks::<F>();
     let first = lacks.first()?;
-    Some(if is_derived {
-        format!("there is no {first}: implement {}", first.remedy())
-    } else {
-        format!("of the declared gaps {lacks:?}")
+    Some(match first {
+        _ if !is_derived => format!("of the declared gaps {lacks:?}"),
+        Gap::Order | Gap::Expire if F::RECORD_STORE => format!("a `RecordBackend` has no {first}"),
+        _ => format!("it has no {first}: implement {}", first.remedy()),
     })
 }
 

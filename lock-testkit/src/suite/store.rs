@@ -106,7 +106,7 @@ impl Suite {
         }
         let (server, profile) = self.shared();
         if let Some(lack) = untested::lack(profile, &row.case) {
-            return Err(format!("there is no {}: {}", lack.what, lack.remedy));
+            return Err(format!("it has no {}: {}", lack.what, lack.remedy));
         }
         let port = server.port();
         let mut plan = Plan::new(&row.case, async move {

@@ -185,9 +185,9 @@ fn the_last_test_counts_the_cases_that_have_checked_something() {
     let (_, verdict) = printed.split_once("gaps::derived: ").unwrap();
     let expected = "\
 2 cases have checked something and hold, 0 have failed, and 3 count as passed without a check.
+   1  because it has no way to store something else at a key: implement `Fixture::obstruct`
    1  because the store does not declare `any_runtime`
    1  because the store lacks `Ability::Counted`
-   1  because there is no way to store something else at a key: implement `Fixture::obstruct`
 ";
     assert_eq!(verdict, expected);
 }
