@@ -61,6 +61,8 @@ pub(super) async fn expect_own(server: &dyn LockBackend, key: &LockKey) -> Resul
 /// found nothing under that key, the line also says how to name another one.
 pub(super) fn name_key(key: &LockKey, is_found: bool) {
     let advice = match key.prefix() {
+        // The user has typed the whole key.
+        "" if is_found => return,
         _ if is_found => "",
         "" => ". For the lock of a service, add its prefix with --prefix or LOCK_PREFIX",
         _ => ". If --key already has the prefix, use --prefix \"\"",

@@ -104,7 +104,8 @@ pub(crate) enum Task {
 /// `run` and `lead` ignore `LOCK_PREFIX`, as they do in 0.2.0. Otherwise one crontab would lock
 /// different keys on machines with different versions.
 fn without_variable(prefix: Arg) -> Arg {
-    prefix.env(None).long_help(None)
+    let help = "The prefix of the key. It must match that of the services that share the lock";
+    prefix.env(None).help(help)
 }
 
 impl Task {

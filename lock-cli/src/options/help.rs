@@ -110,6 +110,10 @@ URLs, for --url and LOCK_URL:
 
   Other users of this machine can read arguments, so pass a URL with a password in LOCK_URL.
 
+Prefixes:
+  A lock's whole key is its prefix followed by its name. All commands but run and lead read the
+  prefix from LOCK_PREFIX, unless they have --prefix. --key can then also be the whole key.
+
 Restricted servers:
   --without-server-clock does not use the server's clock. Programs that share locks must all use
   this option, or none of them. Fencing tokens then restart at 1 if the server loses its data, and

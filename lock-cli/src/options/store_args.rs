@@ -19,14 +19,13 @@ pub(crate) struct LockArgs {
 /// The store, and the prefix of its locks.
 #[derive(Debug, Args)]
 pub(crate) struct StoreArgs {
-    /// The prefix of the key. It must match that of the services that share the lock
-    ///
-    /// With LOCK_PREFIX in place of this option, --key can also be the whole key.
+    /// The prefix of the key, as in the services that share the lock. Default: LOCK_PREFIX
     #[arg(
         short,
         long,
         value_name = "PREFIX",
         env = "LOCK_PREFIX",
+        hide_env = true,
         default_value = "",
         hide_default_value = true
     )]

@@ -136,7 +136,8 @@ fn a_refused_password_names_its_file() {
     stage.server.add_user("user", "right", "~* &* +@all");
     let status = |url: &str, file: &str| {
         fs::write(stage.path("secret"), file).unwrap();
-        told(stage.tool(["status", "-k", "k", "-u", url, "--password-file", "secret"]))
+        let status = "status --json -k k --password-file secret -u".split(' ');
+        told(stage.tool(status.chain([url])))
     };
     let redis = stage.server.url().replace("//", "//user@");
     for file in ["right\n\n", "\u{feff}right\r\n\r\n", "right\r"] {

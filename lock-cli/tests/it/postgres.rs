@@ -201,7 +201,7 @@ fn status_names_the_prefix_of_a_job_that_it_is_given_by_its_whole_key() {
             "--key eu:",
         ] {
             let (code, text) = status(options);
-            assert!(code == 0 && !text.contains("--prefix"), "{text}");
+            assert!(code == 0 && !text.contains("another prefix"), "{text}");
         }
     }
 }

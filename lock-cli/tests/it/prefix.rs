@@ -16,7 +16,7 @@ fn the_variable_gives_the_prefix_of_a_name_and_of_a_whole_key() {
         let parts = [
             "held by \"web1\"",
             &token,
-            "the whole key is shop:order:7\n",
+            "the whole key is \"shop:order:7\"\n",
         ];
         operator.sees(&format!("status --key {key}"), 0, &parts);
         operator.sees(&format!("status --all --key {key}"), 0, &parts[1..]);
@@ -31,7 +31,7 @@ fn the_variable_gives_the_prefix_of_a_name_and_of_a_whole_key() {
     operator.sees(twice, 0, &["free", "shop:shop:order:7"]);
 
     let revoke = format!("revoke --no-wait --key shop:order:7 --if-token {token}");
-    operator.sees(&revoke, 0, &["revoked shop:order:7"]);
+    operator.sees(&revoke, 0, &["revoked \"shop:order:7\""]);
     assert_eq!(holder.code(), 79);
 }
 
@@ -51,7 +51,7 @@ fn run_ignores_the_variable_and_says_so() {
 fn a_name_without_its_prefix_gets_advice_that_scripts_do_not_see() {
     let operator = Operator::on_redis();
     let _holder = operator.hold("web1", "--prefix shop: --key order:7");
-    let parts = ["free", "the whole key is order:7", "LOCK_PREFIX"];
+    let parts = ["free", "the whole key is \"order:7\"", "LOCK_PREFIX"];
     for command in ["status", "status --all", "revoke", "release --force"] {
         operator.sees(&format!("{command} --key order:7"), 0, &parts);
     }
@@ -86,7 +86,7 @@ fn a_whole_key_is_enough_where_tokens_do_not_depend_on_the_prefix() {
     let holder = operator.hold("web1", "--prefix shop: --key order:7");
     let token = operator.token("web1");
     let revoke = format!("revoke --no-wait --key shop:order:7 --if-token {token}");
-    operator.sees(&revoke, 0, &["revoked shop:order:7"]);
+    operator.sees(&revoke, 0, &["revoked \"shop:order:7\""]);
     assert_eq!(holder.code(), 79);
 }
 

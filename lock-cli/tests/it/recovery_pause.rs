@@ -99,7 +99,8 @@ fn status_list_and_watch_show_the_pause_and_write_nothing() {
         assert!(printed(arguments, "1h").contains("recovery pause until"));
         assert!(!printed(arguments, "0").contains("pause"));
     }
-    assert_eq!(printed("status --key k --prefix unused:", "1h"), "free\n");
+    let status = "status --key k --prefix unused: --busy-code 1";
+    assert_eq!(printed(status, "1h"), "free\n");
     let check = printed("check --prefix unused:", "1h");
     assert!(check.contains(r#"with the prefix "unused:""#), "{check}");
 
