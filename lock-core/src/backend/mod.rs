@@ -49,15 +49,17 @@ pub mod threaded;
 ///
 /// # Skeleton
 ///
-/// Five methods are required. Copy their signatures, because an implementation must name the same
+/// Six methods are required. Copy their signatures, because an implementation must name the same
 /// lifetimes.
 ///
 /// ```
+/// use std::sync::Arc;
+///
 /// use async_trait::async_trait;
 /// use lock_core::backend::{
 ///     AcquireRequest, Attempt, BackendError, LockKey, Owner, Ownership, RenewRequest,
 /// };
-/// use lock_core::{Capabilities, Holder, LockBackend};
+/// use lock_core::{Capabilities, Holder, LockBackend, Wakeups};
 ///
 /// #[derive(Debug)]
 /// struct MyStore;
@@ -88,6 +90,10 @@ pub mod threaded;
 ///
 ///     fn capabilities(&self) -> Capabilities {
 ///         Capabilities::new()
+///     }
+///
+///     fn wakeups(&self) -> Option<Arc<dyn Wakeups>> {
+///         None
 ///     }
 /// }
 /// ```
