@@ -21,26 +21,37 @@ pub(super) fn options(key: &LockKey) -> String {
     format!("--prefix {prefix} --key {name}")
 }
 
-/// If `holder` has no fencing token with the prefix of `key`, looks for a prefix with which it has
-/// one. The result is a guess, because a counter outlives the holder that has used its prefix.
+/// Looks for another prefix with which the lock has a greater fencing token than `holder`, who was
+/// read with `key`. A counter outlives its use, so the greatest one is probably the holder's.
+///
+/// A prefix that the user has given is trusted if it has a token.
 pub(super) async fn find_token(
     backend: &dyn LockBackend,
     key: &LockKey,
     holder: Option<&Holder>,
 ) -> Option<(LockKey, Holder)> {
-    let lacks_token = holder.is_some_and(|it| it.fencing.is_none() && it.blocker().is_none());
-    if !lacks_token || !backend.capabilities().fencing {
+    let holder = holder.filter(|holder| holder.blocker().is_none())?;
+    let has_token = holder.fencing.is_some();
+    if !backend.capabilities().fencing || has_token && !key.prefix().is_empty() {
         return None;
     }
+    let mut greatest = holder.fencing;
+    let mut best = None;
     for split in other_splits(key) {
         // The user may lack the permission to read the counter of this prefix.
-        if let Ok(Some(holder)) = backend.inspect(&split).await
-            && holder.fencing.is_some()
-        {
-            return Some((split, holder));
+        let Ok(Some(found)) = backend.inspect(&split).await else {
+            continue;
+        };
+        // The store's tokens do not depend on the prefix, or the lock has a new holder.
+        if has_token && (found.fencing == holder.fencing || found.id != holder.id) {
+            break;
+        }
+        if found.fencing > greatest {
+            greatest = found.fencing;
+            best = Some((split, found));
         }
     }
-    None
+    best
 }
 
 /// Fails if the holder of `key` seems to use another prefix. A change with the wrong prefix would
@@ -60,12 +71,17 @@ pub(super) async fn expect_own(server: &dyn LockBackend, key: &LockKey) -> Resul
 /// Prints the whole key on standard error, because scripts read standard output. If the command has
 /// found nothing under that key, the line also says how to name another one.
 pub(super) fn name_key(key: &LockKey, is_found: bool) {
-    let advice = match key.prefix() {
+    let as_whole_key = key.name().strip_prefix(key.prefix());
+    let as_whole_key = as_whole_key.and_then(|name| LockKey::with_prefix(key.prefix(), name).ok());
+    let advice = match (key.prefix(), as_whole_key) {
         // The user has typed the whole key.
-        "" if is_found => return,
-        _ if is_found => "",
-        "" => ". For the lock of a service, add its prefix with --prefix or LOCK_PREFIX",
-        _ => ". If --key already has the prefix, use --prefix \"\"",
+        ("", _) if is_found => return,
+        _ if is_found => String::new(),
+        ("", _) => {
+            ". For the lock of a service, add its prefix with --prefix or LOCK_PREFIX".into()
+        }
+        (_, Some(meant)) => format!(". If --key already has the prefix, use {}", options(&meant)),
+        (_, None) => ". If --key already has a prefix, use --prefix \"\"".into(),
     };
     print_error(&format_args!("the whole key is {key}{advice}"));
 }

@@ -36,7 +36,8 @@ pub(crate) async fn release(release: &Release) -> Result<u8, Failure> {
         Ok(one) => one,
         Err(several) => return release_at_quorum(several, &key, &condition).await,
     };
-    if has_tokens {
+    // The lock of another library has no counter of its own.
+    if has_tokens && !release.delete_data {
         prefix::expect_own(&*server, &key).await?;
     }
     let outcome = force(Arc::clone(&server), key.clone(), condition.clone()).await;

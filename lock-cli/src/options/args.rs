@@ -109,7 +109,8 @@ fn without_variable(prefix: Arg) -> Arg {
 }
 
 impl Task {
-    /// Removes the prefix from the start of `--key`, so that the option can be a whole key.
+    /// Removes the prefix from the start of `--key`, so that the option can be a whole key. The
+    /// prefix must end with a separator, because `jobs` is no whole key under the prefix `job`.
     pub(crate) fn accept_whole_key(&mut self) {
         let (key, store) = match self {
             Self::Candidates(Candidates { lock, .. })
@@ -124,7 +125,9 @@ impl Task {
             }) => (key, &*store),
             _ => return,
         };
-        *key = key.trim_prefix(&store.prefix).to_owned();
+        if !store.prefix.ends_with(char::is_alphanumeric) {
+            *key = key.trim_prefix(&store.prefix).to_owned();
+        }
     }
 }
 

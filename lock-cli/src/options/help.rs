@@ -112,7 +112,8 @@ URLs, for --url and LOCK_URL:
 
 Prefixes:
   A lock's whole key is its prefix followed by its name. All commands but run and lead read the
-  prefix from LOCK_PREFIX, unless they have --prefix. --key can then also be the whole key.
+  prefix from LOCK_PREFIX, unless they have --prefix. If the variable ends with a separator such as
+  `:`, a --key that begins with it is the whole key.
 
 Restricted servers:
   --without-server-clock does not use the server's clock. Programs that share locks must all use

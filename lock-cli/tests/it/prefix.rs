@@ -28,7 +28,7 @@ fn the_variable_gives_the_prefix_of_a_name_and_of_a_whole_key() {
     operator.sees("status --prefix= --key blog:post:1", 0, &["web2"]);
     // The option keeps a name that begins with the prefix.
     let twice = "status --prefix shop: --key shop:order:7";
-    operator.sees(twice, 0, &["free", "shop:shop:order:7"]);
+    operator.sees(twice, 0, &["free", "shop:shop:order:7", ADVICE]);
 
     let revoke = format!("revoke --no-wait --key shop:order:7 --if-token {token}");
     operator.sees(&revoke, 0, &["revoked \"shop:order:7\""]);
@@ -77,6 +77,26 @@ fn a_read_finds_the_prefix_of_a_whole_key_and_a_change_asks_for_it() {
         operator.sees(&format!("{change} --if-token {token}"), 64, &[ADVICE]);
     }
     assert_eq!(operator.status("--key shop:order:7")["label"], "web1");
+}
+
+#[test]
+fn an_old_counter_of_another_prefix_does_not_hide_that_of_the_holder() {
+    let operator = Operator::on_redis();
+    for earlier in ["--key shop:order:7", "--prefix shop:order: --key 7"] {
+        operator.sees(&format!("run {earlier} -- true"), 0, &[]);
+    }
+    let _holder = operator.hold("web1", "--prefix shop: --key order:7");
+    let token = operator.token("web1").to_string();
+    operator.sees("status --key shop:order:7", 0, &[&token]);
+    operator.sees("revoke --key shop:order:7", 64, &[ADVICE]);
+}
+
+#[test]
+fn a_name_may_begin_with_a_variable_that_has_no_separator() {
+    let mut operator = Operator::on_redis();
+    operator.prefix = Some("job");
+    let _holder = operator.hold("web1", "--prefix job --key s");
+    operator.sees("release --force --key jobs", 0, &["it was free", "jobjobs"]);
 }
 
 #[test]
