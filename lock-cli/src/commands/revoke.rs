@@ -25,7 +25,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
         ));
     };
     prefix::expect_own(&*server, &key).await?;
-    if is_only_kept(&store, &key).await? {
+    if is_only_kept(&store, &key, args.label.as_deref()).await? {
         return Err(Failure::usage(format!(
             "the lock {key} is only kept after its work, so it has no holder to stop: use \
              `release --force` to free it"
@@ -69,12 +69,20 @@ pub(crate) async fn revoke(args: &Revoke) -> Result<u8, Failure> {
 
 /// A lock that the library has kept leaves no note. But no holder's entry lasts much longer than
 /// the longest ttl.
-async fn is_only_kept(store: &Store, key: &LockKey) -> Result<bool, Failure> {
+async fn is_only_kept(store: &Store, key: &LockKey, label: Option<&str>) -> Result<bool, Failure> {
     let lock = store.locks().with_prefix(key.prefix()).lock(key.name());
-    let remaining = lock.status().await?.and_then(|holder| holder.remaining);
+    let is_too_long = |holder: &Holder| holder.remaining > Some(MAX_TTL.mul_f64(1.01));
+    let mut is_kept = lock.status().await?.as_ref().is_some_and(is_too_long);
+    if is_kept {
+        // A semaphore can have a live holder too.
+        let holders = store.details(key).await?.holders.into_iter();
+        let mut holders = holders.map(|entry| entry.holder);
+        let is_meant = |holder: &Holder| label.is_none() || holder.label.as_deref() == label;
+        is_kept = !holders.any(|holder| is_meant(&holder) && !is_too_long(&holder));
+    }
     // The user may lack the permission to read the note.
     let has_note = fencelock::__cli::is_only_kept(&lock).await;
-    Ok(has_note.unwrap_or(false) || remaining > Some(MAX_TTL.mul_f64(1.01)))
+    Ok(has_note.unwrap_or(false) || is_kept)
 }
 
 fn no_match(key: &LockKey, holder: &Holder) -> Failure {

@@ -487,7 +487,7 @@ still blocks the lock.
 
 For a quorum, the lock of another library, and a lock that is only kept after its work, use
 `fencelock release --force`. The command rejects a lock that --every has kept. It cannot recognize
-one that a service keeps for less than a day, and would only wait for its end.";
+one that a service or --permits keeps for less than a day, and would only wait for its end.";
 
 pub(crate) const RELEASE: &str = "\
 Deletes the lock's entry, whichever client owns it. Also reserves a fencing token above the holder's

@@ -61,3 +61,14 @@ fn a_lock_without_a_holder_of_ours_is_left_alone() {
     let quorum = Operator::on(|_| servers.each_ref().map(RedisServer::url).join(" "));
     quorum.sees("revoke --key k", 64, &["quorum"]);
 }
+
+#[test]
+fn a_kept_permit_does_not_protect_a_live_holder() {
+    let operator = Operator::on_redis();
+    let options = "--key k --permits 2 --every 2d";
+    operator.sees(&format!("run {options} --label done -- true"), 0, &[]);
+    let live = operator.hold("live", options);
+    operator.sees("revoke --key k --label done", 64, &["only kept"]);
+    operator.sees("revoke --key k --label live --no-wait", 0, &["revoked"]);
+    assert_eq!(live.code(), 79);
+}
