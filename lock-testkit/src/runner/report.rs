@@ -14,7 +14,7 @@ use crate::runner::support::Support;
 /// Which cases run for a fixture, and which are skipped. It prints itself as a Markdown table.
 ///
 /// If the fixture pins its gaps, the report needs no running store. Otherwise the kit starts one to
-/// find them, so create the report outside a runtime.
+/// find them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Report {
     fixture: &'static str,

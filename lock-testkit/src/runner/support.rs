@@ -3,7 +3,9 @@
 
 use std::any::TypeId;
 use std::collections::BTreeMap;
+use std::panic::resume_unwind;
 use std::sync::{Arc, Mutex, OnceLock};
+use std::thread;
 
 use lock_core::backend::force::ForceCondition;
 use lock_core::{
@@ -34,17 +36,20 @@ const PROBE: Case = Case {
 };
 
 impl Support {
-    /// The support of `F`, unless it pins its gaps. The first call starts a fixture, so it must not
-    /// be made on a runtime.
+    /// The support of `F`, unless it pins its gaps. The first call starts a fixture.
     pub(crate) fn of<F: Fixture>() -> Option<&'static Self> {
-        (F::GAPS == [Gap::__Derived]).then(|| {
-            cell_of::<F>().get_or_init(|| {
-                let mut support = None;
-                let probe = async { support = Some(Self::probe(F::start_for(&PROBE).await).await) };
-                block_on(&"the search for gaps", F::PAUSED, Box::pin(probe));
-                support.expect("the search for gaps has finished")
-            })
-        })
+        let search = || {
+            let mut support = None;
+            let probe = async { support = Some(Self::probe(F::start_for(&PROBE).await).await) };
+            block_on(&"the search for gaps", F::PAUSED, Box::pin(probe));
+            support.expect("the search for gaps has finished")
+        };
+        // The caller's thread may already run a runtime.
+        let on_new_thread = || {
+            let result = thread::spawn(search).join();
+            result.unwrap_or_else(|panic| resume_unwind(panic))
+        };
+        (F::GAPS == [Gap::__Derived]).then(|| cell_of::<F>().get_or_init(on_new_thread))
     }
 
     /// The result of an earlier call of [`of`](Self::of).

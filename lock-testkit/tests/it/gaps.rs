@@ -150,8 +150,8 @@ mod derived {
     lock_testkit::backend_tests!(fixture = super::Undeclared, only conformance);
 }
 
-#[test]
-fn a_case_runs_exactly_if_the_store_has_what_it_needs() {
+#[tokio::test]
+async fn a_case_runs_exactly_if_the_store_has_what_it_needs() {
     let report = Report::of::<Undeclared>();
     let present = [Gap::Fencing, Gap::SendsOnce, Gap::Evict];
     // Without an operator, no case can miss the age of a holder.
