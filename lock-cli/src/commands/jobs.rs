@@ -23,6 +23,10 @@ use crate::store::{Connecting, local, open};
 /// How many jobs are read concurrently, if each read is a request. A job takes about a dozen.
 const AT_ONCE: usize = 32;
 
+/// How many jobs are read concurrently from a store that batches its reads. A round must finish
+/// within one timeout, and 512 jobs with long names do not on a link of 1 Mbit/s.
+const AT_ONCE_IN_BATCHES: usize = 128;
+
 const HEADINGS: [&str; 9] = [
     "PREFIX",
     "KEY",
@@ -157,7 +161,7 @@ async fn list(store: &Store, prefix: &str) -> Result<Vec<LockKey>, Failure> {
 /// The rows of those `keys` that have a history, in their order.
 async fn read(store: &Store, keys: &[LockKey]) -> Result<Vec<Row>, Failure> {
     let mut rows = Vec::new();
-    for keys in keys.chunks(round_size(store, AT_ONCE)) {
+    for keys in keys.chunks(round_size(store, AT_ONCE, AT_ONCE_IN_BATCHES)) {
         let read = |(index, key): (usize, &LockKey)| {
             let lock = lock_of(store, key);
             async move { (index, lock.job_history().await) }

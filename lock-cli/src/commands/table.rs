@@ -19,7 +19,7 @@ use crate::log::print_error;
 /// How many locks are read concurrently, if each read is a request.
 const AT_ONCE: usize = 64;
 
-/// How many locks or jobs are read concurrently from a store that batches its reads.
+/// How many locks are read concurrently from a store that batches its reads.
 const AT_ONCE_IN_BATCHES: usize = 512;
 
 /// How long a server of a quorum may take to list its locks.
@@ -124,9 +124,9 @@ where
 }
 
 /// How many locks or jobs to read concurrently. `unbatched` applies if each read is a request.
-pub(super) fn round_size(store: &Store, unbatched: usize) -> usize {
+pub(super) fn round_size(store: &Store, unbatched: usize, batched: usize) -> usize {
     if store.backend().capabilities().batched_reads {
-        AT_ONCE_IN_BATCHES
+        batched
     } else {
         unbatched
     }
@@ -135,7 +135,7 @@ pub(super) fn round_size(store: &Store, unbatched: usize) -> usize {
 /// The table of those `keys` that are still held.
 pub(crate) async fn table(store: &Store, keys: &[LockKey]) -> Result<String, Failure> {
     let (mut locks, is_quorum) = (Vec::new(), store.members().len() > 1);
-    for keys in keys.chunks(round_size(store, AT_ONCE)) {
+    for keys in keys.chunks(round_size(store, AT_ONCE, AT_ONCE_IN_BATCHES)) {
         let read = |key: &LockKey| {
             let (store, key) = (store.clone(), key.clone());
             async move { (Report::read(&store, key.clone()).await, key) }
