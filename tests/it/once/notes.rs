@@ -54,8 +54,13 @@ async fn with_half_written_note(store: &Scripted, locks: &Locks) -> impl Future 
             store.on(op).clear();
         }
         store.on(Op::Acquire).always(Effect::Ask);
-        let call = store.next_call().await;
-        assert!(call.key().as_str().ends_with(":done1"));
+        let mut call = store.next_call().await;
+        // The job's history is retried too, and the jitter decides which retry is first.
+        while !call.key().as_str().ends_with(":done1") {
+            assert!(call.key().as_str().ends_with(":success"), "{}", call.key());
+            call.reply_honestly().await;
+            call = store.next_call().await;
+        }
         store.on(Op::Acquire).clear();
         call.apply().await;
     };
