@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use crate::policy::MAX_TTL;
-
 /// The capabilities of a store. lock-core uses only those that are declared.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 #[non_exhaustive]
@@ -271,11 +269,12 @@ impl Capabilities {
 
     /// The ttl of an attempt for an entry that must last for `lifetime`. If it is shorter, a
     /// renewal must follow.
+    #[cfg(feature = "calendar")]
     pub(crate) fn first_ttl(&self, lifetime: Duration) -> Duration {
         if self.long_grants {
             lifetime
         } else {
-            lifetime.min(MAX_TTL)
+            lifetime.min(crate::policy::MAX_TTL)
         }
     }
 }
