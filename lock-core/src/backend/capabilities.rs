@@ -22,7 +22,7 @@ pub struct Capabilities {
     /// [`LockBackend::renew`](super::LockBackend::renew) accepts any ttl, longer or shorter than
     /// that of the grant.
     pub any_ttl: bool,
-    /// An attempt may ask for more than [`MAX_TTL`]. A scheduled job then writes
+    /// An attempt may ask for more than [`MAX_TTL`](crate::MAX_TTL). A scheduled job then writes
     /// its result and its history without a renewal.
     /// `expiry::the_longest_ttl_works_and_a_ttl_out_of_bounds_is_refused`
     pub long_grants: bool,
@@ -155,7 +155,7 @@ impl Capabilities {
         self
     }
 
-    /// Declares whether an attempt may ask for more than [`MAX_TTL`].
+    /// Declares whether an attempt may ask for more than [`MAX_TTL`](crate::MAX_TTL).
     #[must_use]
     pub const fn with_long_grants(mut self, long_grants: bool) -> Self {
         self.long_grants = long_grants;
