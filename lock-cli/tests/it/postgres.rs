@@ -200,8 +200,9 @@ fn status_names_the_prefix_of_a_job_that_it_is_given_by_its_whole_key() {
             "--key eu:shop:other",
             "--key eu:",
         ] {
-            let (code, text) = status(options);
-            assert!(code == 0 && !text.contains("another prefix"), "{text}");
+            // With this option, the command omits its general advice on prefixes.
+            let (code, text) = status(&format!("{options} --busy-code 1"));
+            assert!(code == 0 && !text.contains("--prefix"), "{text}");
         }
     }
 }
