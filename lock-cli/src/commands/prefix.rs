@@ -4,7 +4,7 @@
 //! job and its list of candidates also depend on which part of that key is the prefix.
 
 use fencelock::backend::kit::Quoted;
-use fencelock::{Holder, LockBackend, LockKey};
+use fencelock::{BackendErrorKind, Holder, LockBackend, LockKey};
 
 use crate::failure::Failure;
 use crate::log::print_error;
@@ -21,8 +21,8 @@ pub(super) fn options(key: &LockKey) -> String {
     format!("--prefix {prefix} --key {name}")
 }
 
-/// Looks for another prefix with which the lock has a greater fencing token than `holder`, who was
-/// read with `key`. A counter outlives its use, so the greatest one is probably the holder's.
+/// Looks for another prefix with which the lock has a greater fencing token than `holder` has with
+/// that of `key`. A counter outlives its use, so the greatest one is probably the holder's.
 ///
 /// A prefix that the user has given is trusted if it has a token.
 pub(super) async fn find_token(
@@ -38,9 +38,12 @@ pub(super) async fn find_token(
     let mut greatest = holder.fencing;
     let mut best = None;
     for split in other_splits(key) {
-        // The user may lack the permission to read the counter of this prefix.
-        let Ok(Some(found)) = backend.inspect(&split).await else {
-            continue;
+        let found = match backend.inspect(&split).await.map_err(|error| error.kind()) {
+            Ok(Some(found)) => found,
+            // The user may not read the counter of this prefix, or the store rejects the prefix.
+            Err(BackendErrorKind::Permanent | BackendErrorKind::Invalid) => continue,
+            // The lock is free now, or the store has failed and each further read could time out.
+            Ok(None) | Err(_) => break,
         };
         // The store's tokens do not depend on the prefix, or the lock has a new holder.
         if has_token && (found.fencing == holder.fencing || found.id != holder.id) {
