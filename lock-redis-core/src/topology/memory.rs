@@ -43,8 +43,11 @@ struct Memory {
 /// The last update of a marker.
 #[derive(Debug)]
 struct Seen {
-    /// `None` if the pause does not cover the server.
+    /// The last server that the pause has covered. A failed update must not erase it, because the
+    /// next server learns of its predecessor only from this.
     identity: Option<Identity>,
+    /// Whether the pause covers the server of the last update.
+    is_covered: bool,
     at: Moment,
     connection: Weak<dyn Connection>,
 }
@@ -76,17 +79,22 @@ impl Recovery {
         connection: &Arc<dyn Connection>,
     ) {
         let recent = self.pause.recent_use();
+        let mut memory = lock(&self.memory);
+        prune(&mut memory.markers, |seen| seen.at.elapsed() < recent);
+        let before = memory
+            .markers
+            .remove(&marker)
+            .and_then(|seen| seen.identity);
+        if let (Some(before), Some(identity)) = (&before, identity) {
+            memory.has_other_server |= !before.is_same_server(identity);
+        }
         let seen = Seen {
-            identity: identity.cloned(),
+            identity: identity.cloned().or(before),
+            is_covered: identity.is_some(),
             at: Moment::now(),
             connection: Arc::downgrade(connection),
         };
-        let mut memory = lock(&self.memory);
-        prune(&mut memory.markers, |seen| seen.at.elapsed() < recent);
-        let before = memory.markers.insert(marker, seen);
-        if let (Some(before), Some(identity)) = (before.and_then(|seen| seen.identity), identity) {
-            memory.has_other_server |= !before.is_same_server(identity);
-        }
+        memory.markers.insert(marker, seen);
     }
 
     /// The server on which `marker` was last updated, and the age of that update.
@@ -110,6 +118,12 @@ impl Recovery {
         };
         let Some(identity) = &seen.identity else {
             return false;
+        };
+        // A server that has rejected the update would reject it again on the same connection.
+        let evidence = if seen.is_covered {
+            evidence
+        } else {
+            &Evidence::OpenConnection
         };
         let is_same_server = match evidence {
             Evidence::Identity(present) => identity.is_same_server(present),

@@ -46,6 +46,23 @@ async fn a_server_whose_info_has_no_time_pauses() {
     is_paused(&backend, &prefixed("k")).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_whose_marker_was_denied_once_still_reports_a_restart() {
+    let mut server = RedisServer::start();
+    let locks = Locks::new(pausing_at(server.url())).with_options(lasting());
+    let lock = locks.with_prefix("lock:").lock("held");
+    let guard = lock.acquire().await.unwrap();
+    server.cli(&["ACL", "SETUSER", "default", "-eval"]);
+    server.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    let is_denied = async || server.cli(&["ACL", "LOG"]) != Reply::Array(Vec::new());
+    eventually("a denied update", is_denied).await;
+    // The inspection has a second request.
+    sleep(SECOND).await;
+    server.restart_empty();
+    is_paused(&pausing_at(server.url()), &prefixed("k")).await;
+    guard.release().await.unwrap();
+}
+
 /// The rival has another prefix, and so another marker.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_rival_that_uses_the_whole_key_finds_the_lock_reclaimed() {
