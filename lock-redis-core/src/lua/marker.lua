@@ -31,18 +31,25 @@ local now = math.floor(microseconds / 1000)
 local identity = run_id .. ':' .. (field('master_replid2') or '')
 local own_replid = field('master_replid') or '-'
 
+-- The server clears the second ID when it frees its backlog, by default an hour after its last
+-- replica has left. That loses nothing.
+local function is_this_server(other)
+  return other == identity or identity:find(':0+$') and other:match('^%w+') == run_id
+end
+
 local function update(marker, remembered, remembered_replid, remembered_age)
   local stored = redis.pcall('GET', marker)
   if is_error(stored) then return stored.err end
   local known, replid, first_seen, last_use, previous_replid, previous_use =
     (stored or ''):match('^1 (%S+) (%S+) (%d+) (%d+) (%S+) (%d+)')
-  if known ~= identity then
+  if not is_this_server(known or '') then
     first_seen, previous_replid, previous_use = now, replid or '-', last_use or 0
   end
   -- Another server's clock may be ahead, and this one's may have been set back.
   first_seen = math.min(tonumber(first_seen), now)
   previous_use = math.min(tonumber(previous_use), now)
-  if remembered ~= '' and remembered ~= identity and now - remembered_age > previous_use then
+  local has_seen_other = remembered ~= '' and not is_this_server(remembered)
+  if has_seen_other and now - remembered_age > previous_use then
     previous_replid, previous_use = remembered_replid, now - remembered_age
   end
 

@@ -49,6 +49,24 @@ async fn a_job_that_last_ran_hours_before_a_failover_does_not_pause() {
     assert_eq!(wait_for(&next, &prefixed("k")).await, Duration::ZERO);
 }
 
+/// By default, that happens an hour after the failover. It clears the second replication ID.
+#[tokio::test]
+async fn a_promoted_server_that_frees_its_backlog_does_not_pause() {
+    let servers = RedisReplicas::start(1);
+    let promoted = servers.promote(0);
+    let key = prefixed("k");
+    let connected = pausing_at(promoted.url());
+    is_granted_soon(&connected, &key).await;
+    promoted.cli(&["CONFIG", "SET", "repl-backlog-ttl", "1"]);
+    let cleared = format!("master_replid2:{:040}", 0);
+    let is_freed = async || promoted.cli(&["INFO"]).text().contains(&cleared);
+    eventually("the backlog is freed", is_freed).await;
+    promoted.cli(&["CLIENT", "KILL", "TYPE", "normal"]);
+    for backend in [pausing_at(promoted.url()), connected] {
+        assert_eq!(wait_for(&backend, &key).await, Duration::ZERO);
+    }
+}
+
 /// The marker of a primary is in its lowest slot, and moves with it. Here it becomes the marker of
 /// a primary that has just started, and of one that was promoted.
 #[tokio::test]
