@@ -16,7 +16,7 @@ const PRECISION: Duration = Duration::from_secs(RecoveryPause::REFRESH_INTERVAL.
 /// The content of the row. All times count from 1970, on the server's clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Marker {
-    server_id: u32,
+    pub(crate) server_id: u32,
     first_seen: Duration,
     /// The column `written`.
     last_use: Duration,

@@ -38,7 +38,7 @@ pub(crate) struct Identity {
 
 pub(crate) struct Pool {
     server_id: Option<u32>,
-    /// Whether a further connection has found that the address leads to another server.
+    /// Whether the address has turned out to lead to another server.
     is_outdated: Arc<AtomicBool>,
     requests: mpsc::UnboundedSender<Request>,
     queue: Weak<Queue>,
@@ -107,6 +107,21 @@ impl fmt::Display for Server {
 /// Returns the server that gets the next statement. This connects if no connection is open.
 pub(crate) async fn identity(server: &Reconnecting<Server>) -> Result<Identity, BackendError> {
     Ok(server.connector().switch_to(&*server.get().await?))
+}
+
+/// Like [`identity`], but replaces the connections if they now lead to another server than at their
+/// login. A proxy can keep them open through a failover.
+pub(crate) async fn verified_identity(
+    server: &Reconnecting<Server>,
+) -> Result<Identity, BackendError> {
+    let pool = server.get().await?;
+    // With `SHOW`, as at the login, because a proxy may send a `SELECT` to another server.
+    let text = "SHOW GLOBAL VARIABLES WHERE Variable_name = 'server_id'";
+    let row = query(server, text.to_owned()).await?.rows.concat();
+    if row.last().and_then(|id| id.parse().ok()) != pool.server_id {
+        pool.is_outdated.store(true, Ordering::Relaxed);
+    }
+    identity(server).await
 }
 
 /// The server that has got the last statement.

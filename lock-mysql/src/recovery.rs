@@ -51,6 +51,7 @@ struct Inspection {
 
 /// The marker's row, and the server's time just after it was read.
 struct MarkerRow {
+    server: Identity,
     key: LockKey,
     version: Option<u64>,
     marker: Option<Marker>,
@@ -130,10 +131,12 @@ impl Recovery {
 
     /// See [`ForceRelease::pause_left`](lock_core::ForceRelease::pause_left).
     pub(crate) async fn pause_left(&self) -> Result<Option<Duration>, BackendError> {
-        let Some(server_id) = pool::identity(&self.table.server).await?.server_id else {
+        let server = pool::identity(&self.table.server).await?;
+        if server.server_id.is_none() {
             return Ok(None);
-        };
-        let row = self.read_marker().await?;
+        }
+        let row = self.read_marker(server).await?;
+        let server_id = row.server.server_id.unwrap_or_default();
         let marker = Marker::after_use(row.marker, server_id, row.now, None);
         let pause = self.setting().decide(&marker.history(), &Moment::now());
         Ok(pause.and_then(|pause| pause.recovery_left()))
@@ -206,8 +209,8 @@ impl Recovery {
 
     async fn inspect(&self, server: Identity) -> Result<Inspection, BackendError> {
         let last = *lock(&self.last_inspection);
+        let (server, marker) = self.update_marker(server, last).await?;
         let former = last.filter(|last| last.server.server_id != server.server_id);
-        let marker = self.update_marker(server, former.map(|it| it.at)).await?;
         let at = Moment::now();
         let pause = self.setting().decide(&marker.history(), &at);
         let inspection = Inspection { at, server, pause };
@@ -217,21 +220,25 @@ impl Recovery {
         Ok(inspection)
     }
 
-    /// Records a use of `server`, and the client's `former_use` of another server.
+    /// Records a use of the server, and that of another server if the client's `last` inspection
+    /// was there. Also returns the server, which may no longer be the `expected` one.
     async fn update_marker(
         &self,
-        server: Identity,
-        former_use: Option<Moment>,
-    ) -> Result<Marker, BackendError> {
-        let server_id = server.server_id.unwrap_or_default();
+        expected: Identity,
+        last: Option<Inspection>,
+    ) -> Result<(Identity, Marker), BackendError> {
+        let mut server = expected;
         for _ in 0..MAX_WRITES {
-            let row = self.read_marker().await?;
+            let row = self.read_marker(server).await?;
+            server = row.server;
             self.confirm(server)?;
-            let reported_use = former_use.map(|used| row.now.saturating_sub(used.elapsed()));
+            let former = last.filter(|last| last.server.server_id != server.server_id);
+            let reported_use = former.map(|former| row.now.saturating_sub(former.at.elapsed()));
+            let server_id = server.server_id.unwrap_or_default();
             let marker = Marker::after_use(row.marker, server_id, row.now, reported_use);
             let change = marker.change_from(row.marker);
             if change == Change::Nothing {
-                return Ok(marker);
+                return Ok((server, marker));
             }
             let write = Write {
                 key: row.key,
@@ -240,10 +247,10 @@ impl Recovery {
                 expected: row.version,
             };
             match self.table.write(&[write]).await.map(|batch| batch.outcome) {
-                Ok(WriteOutcome::Applied(_)) => return Ok(marker),
+                Ok(WriteOutcome::Applied(_)) => return Ok((server, marker)),
                 Ok(_) => {}
                 // A backup may have locked the table, and the attempt can still find its lock busy.
-                Err(_) if change == Change::LastUse => return Ok(marker),
+                Err(_) if change == Change::LastUse => return Ok((server, marker)),
                 Err(error) => return Err(error),
             }
         }
@@ -252,9 +259,23 @@ impl Recovery {
         ))
     }
 
-    async fn read_marker(&self) -> Result<MarkerRow, BackendError> {
-        let server = LockKey::new("server").ok();
-        let key = server.and_then(|server| server.__helper("recovery"));
+    /// If the marker names another server, the ID of the login may be the outdated one. Clients
+    /// would then overwrite each other's marker, and begin a pause each time. So this verifies it.
+    async fn read_marker(&self, expected: Identity) -> Result<MarkerRow, BackendError> {
+        let row = self.read_row(expected).await?;
+        let is_expected = |marker: Marker| Some(marker.server_id) == expected.server_id;
+        if row.marker.is_none_or(is_expected) {
+            return Ok(row);
+        }
+        match pool::verified_identity(&self.table.server).await? {
+            server if server == expected => Ok(row),
+            server => self.read_row(server).await,
+        }
+    }
+
+    async fn read_row(&self, server: Identity) -> Result<MarkerRow, BackendError> {
+        let name = LockKey::new("server").ok();
+        let key = name.and_then(|name| name.__helper("recovery"));
         let key = key.ok_or_else(|| BackendError::permanent("the marker has no valid key"))?;
         let rows = self.table.read(std::slice::from_ref(&key)).await?;
         let row = rows.into_values().next();
@@ -262,6 +283,7 @@ impl Recovery {
             .as_ref()
             .and_then(|row| Marker::parse(row.text.as_ref()?, row.written?.since_epoch));
         Ok(MarkerRow {
+            server,
             key,
             version: row.map(|row| row.version.number),
             marker,

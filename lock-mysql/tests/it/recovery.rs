@@ -168,6 +168,30 @@ async fn a_connection_to_the_old_primary_does_not_vouch_for_the_new_one() {
     }
 }
 
+/// A proxy that keeps its connections open through a failover has the same effect.
+#[tokio::test]
+async fn a_login_before_a_change_of_the_server_id_causes_no_second_pause() {
+    let server = start();
+    let client = async || {
+        let builder = MysqlBackend::builder(url(server.port()));
+        let backend = builder.with_recovery_pause(3 * SECOND).connect();
+        backend.await.unwrap()
+    };
+    let early = client().await;
+    assert_eq!(wait_of(&client().await).await, Duration::ZERO);
+    server.sql("SET GLOBAL server_id = 77");
+    let late = client().await;
+    assert!(!wait_of(&late).await.is_zero());
+    eventually("the end of the pause", async || {
+        wait_of(&late).await.is_zero()
+    })
+    .await;
+    assert_eq!(early.pause_left("", None).await.unwrap(), None);
+    for backend in [early, client().await] {
+        assert_eq!(wait_of(&backend).await, Duration::ZERO);
+    }
+}
+
 /// The attempt passes the inspection of the old primary, and would write to the new one.
 #[tokio::test]
 async fn an_attempt_fails_if_the_server_changes_before_its_grant() {
