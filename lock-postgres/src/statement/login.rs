@@ -6,15 +6,14 @@
 
 use super::table_name::string_literal;
 
-/// The settings that decide which table a statement finds, whether it may use the table, and
-/// whether its commit is replicated.
-const SETTINGS: [&str; 5] = [
-    "role",
-    "search_path",
-    "row_security",
-    "synchronous_commit",
-    "statement_timeout",
-];
+/// The settings that decide which table a statement finds, and whether it may use the table.
+const SETTINGS: [&str; 4] = ["role", "search_path", "row_security", "statement_timeout"];
+
+/// Restores the setting that decides whether a commit is replicated, unless the session waits for
+/// standbys already. The application may have asked for that with `SET`.
+const RESTORE_REPLICATION: &str = "CASE \
+    WHEN current_setting('synchronous_commit') IN ('off', 'local') \
+    THEN set_config('synchronous_commit', NULL, true) END";
 
 /// The first statement of a transaction, because both modes are fixed after its first query. It
 /// fails on a standby.
@@ -31,7 +30,7 @@ pub(crate) const READ_ONLY_CHECKS: [&str; 2] = [
 /// The settings of a login. In SQL, `set_config` with null restores one of them.
 #[derive(Clone)]
 pub(crate) struct Login {
-    /// The calls of `set_config` for [`SETTINGS`], separated by commas.
+    /// The calls of `set_config` that restore them, separated by commas.
     calls: String,
 }
 
@@ -45,6 +44,10 @@ impl Login {
             format!("set_config('{name}', {value}, true)")
         };
         let mut calls = Vec::from(SETTINGS.map(|name| set(name, value_in(options, name))));
+        calls.push(match value_in(options, "synchronous_commit") {
+            None => RESTORE_REPLICATION.to_owned(),
+            value => set("synchronous_commit", value),
+        });
         if let Some(path) = value_in(options, "search_path") {
             // See `sql/parts/has_chosen_schema.sql`.
             calls.push(set("fencelock.pooled_path", Some(path)));

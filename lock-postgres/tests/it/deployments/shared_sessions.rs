@@ -156,6 +156,24 @@ async fn the_role_and_the_defaults_of_a_neighbour_apply_to_no_call() {
     assert_eq!(neighbour(&pooler, "SELECT current_user"), "visitor");
 }
 
+/// The application may have set it in a hook of its pool, so that a standby has each grant.
+#[tokio::test]
+async fn a_session_that_waits_for_standbys_keeps_doing_so() {
+    let (server, _) = server_and_client().await;
+    server.sql(
+        "ALTER ROLE postgres SET synchronous_commit = local;
+         CREATE FUNCTION verify() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+           ASSERT current_setting('synchronous_commit') = 'remote_apply';
+           RETURN NEW;
+         END $$;
+         CREATE TRIGGER verifying BEFORE INSERT ON fencelock
+           FOR EACH ROW EXECUTE FUNCTION verify()",
+    );
+    let pooler = PgBouncer::start_with_one_session(&server);
+    neighbour(&pooler, "SET synchronous_commit = remote_apply");
+    take(&client_of(&pooler.url()).await, &key("k"), &owner()).await;
+}
+
 /// Otherwise the old primary would grant the locks of the new one.
 #[tokio::test]
 async fn a_server_that_is_made_read_only_grants_nothing_whatever_a_neighbour_has_set() {
