@@ -123,6 +123,20 @@ async fn short_outages_do_not_end_the_wait_whenever_they_begin() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_store_that_is_slower_than_the_usual_timeout_does_not_end_the_wait() {
+    for latency in [2.5, 4.0].map(Duration::from_secs_f64) {
+        let store = store().await;
+        store.steal("k", 30 * MINUTE);
+        let fault = async {
+            sleep(MINUTE).await;
+            outage(&store, Effect::DelayBefore(latency), 20 * MINUTE).await;
+        };
+        let (waited, ()) = tokio::join!(stand_by(&store), fault);
+        assert_matches!(waited, (Ok(true), 1800), "{latency:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_recovery_pause_does_not_end_the_wait() {
     let store = store().await;
     store.steal("k", HOUR);

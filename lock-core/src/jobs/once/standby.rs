@@ -14,6 +14,7 @@ use futures_util::future::{Either, select};
 
 use super::OncePer;
 use crate::api::guard::LockGuard;
+use crate::engine::client::ReadTimeout;
 use crate::jobs::calendar::period::Period;
 use crate::jobs::notes::USED_UP;
 use crate::runtime::clock::Moment;
@@ -87,7 +88,8 @@ impl OncePer {
             if wait_left(&since).is_zero() {
                 return WaitEnd::NoHolder;
             }
-            was_held = matches!(self.lock.status().await, Ok(Some(_)));
+            let holder = self.lock.inspect(ReadTimeout::Adaptive, Duration::ZERO);
+            was_held = matches!(holder.await, Ok(Some(_)));
             // After a success, another user of the lock may have got it before this standby.
             if was_held && self.lock.has_note(USED_UP, period, Duration::ZERO).await {
                 return WaitEnd::PeriodOver;
