@@ -66,7 +66,7 @@ with_dependents() {
 
 # changed_steps COMMIT: prints the steps, and on standard error what they leave out.
 changed_steps() {
-    local files file source package pages=() changed=() affected='' except='' steps=formatting
+    local files file source package pages=() changed=() affected='' except steps=formatting
     git rev-parse --quiet --verify "$1^{commit}" >/dev/null || die "there is no commit $1"
     files=$(git diff --name-only --no-renames "$1" -- && git ls-files --others --exclude-standard)
     if file=$(grep -m 1 -E "$shared_files" <<<"$files"); then
@@ -91,9 +91,10 @@ changed_steps() {
         affected=$(with_dependents "${changed[@]}" | { grep -vE "$slow_to_build" || true; } | sort)
         # Cargo lints only the packages that a change affects.
         steps+=$'\n'$(printf '%s\n' layers rust_version all_groups_run deny lints)
+        except=$slow_programs
         for package in fencelock tools; do
             grep -qx "$package" <<<"$affected" && [[ " ${changed[*]} " != *" $package "* ]] || continue
-            except+="${except:+|}$package/($slow_targets)"
+            except+="|$package/($slow_targets)"
             echo "Left out: the targets $slow_targets of $package, which has not changed itself" >&2
         done
         [ -z "$affected" ] || steps+=$'\n'"package_tests $(paste -sd, <<<"$affected") --except=$except"

@@ -38,13 +38,19 @@ all_targets_run() {
     [ -z "${missing[*]}" ] || die "no step runs a test of: ${missing[*]}"
 }
 
-# What `scripts/test --gate` adds to the first tests.
-tests() { scripts/test --gate --exclude={lock-core,conformance}; }
+# The programs of the steps `slow`, as a pattern. They mostly wait, and must run one at a time.
+slow_programs=$(grep -oP '; slow \K[^ ;]+' <<<"$parts" | paste -sd, | tr , '|')
+
+# The packages that the first tests leave out.
+tests() { scripts/test --gate --exclude={lock-core,conformance} --except="$slow_programs"; }
 
 core_doctests() { scripts/test --only=lock-core --doc; }
 
-# The first tests ran on the servers of the system.
-newest_servers() { FENCELOCK_CASES=protocol scripts/test --gate --only=conformance --without={files,memory}::; }
+# The first tests ran a part of these, on the servers of the system.
+core_and_suite() { scripts/test --gate --only=lock-core/it,conformance; }
+
+# slow PROGRAMS: those that `tests` leaves out.
+slow() { scripts/test --gate --only="$1"; }
 
 # variants PROGRAMS: targets `full`, with the conformance suite on other deployments. Each deployment
 # gets the cases of the protocol, and the seed chooses one of them for the whole suite.
