@@ -118,7 +118,8 @@ async fn try_with_makes_one_attempt() {
     let guard = locks.lock("k").acquire().await.unwrap();
     let refused = locks.try_with("k", async |_| Ok::<_, LockError>(7));
     let (refused, waited) = timed(refused).await;
-    assert!(matches!(refused, Err(LockError::Busy { .. })) && waited < SLACK);
+    assert_matches!(refused, Err(LockError::Busy { .. }));
+    assert!(waited < SLACK);
     guard.release().await.unwrap();
     let done = locks.try_with("k", async |_| Ok::<_, LockError>(7)).await;
     assert!(done.unwrap() == 7 && is_free(&backend));

@@ -125,9 +125,11 @@ async fn try_run_makes_one_attempt_and_keeps_the_result_of_its_body() {
     let (locks, both) = (locks(&backend), both(&backend));
     let busy = locks.lock("b").acquire().await.unwrap();
     let (refused, waited) = timed(both.try_run(async |_| panic!("has run"))).await;
-    assert!(matches!(refused, Err(LockError::Busy { .. })) && waited < SECOND);
+    assert_matches!(refused, Err(LockError::Busy { .. }));
+    assert!(waited < SECOND);
     let (refused, waited) = timed(locks.try_run("b", async |_| panic!("has run"))).await;
-    assert!(matches!(refused, Err(LockError::Busy { .. })) && waited < SECOND);
+    assert_matches!(refused, Err(LockError::Busy { .. }));
+    assert!(waited < SECOND);
     busy.release().await.unwrap();
 
     let held = both.try_run(async |_| backend.entries().len()).await;

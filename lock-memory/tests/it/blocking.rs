@@ -211,7 +211,8 @@ fn a_guard_can_be_left_to_expire_or_become_a_ticket() {
     backend.steal("c", "thief", PATIENCE).unwrap();
     assert!(guard.lost_within(PATIENCE).is_some());
     let (guard, error) = guard.into_ticket().unwrap_err();
-    assert!(matches!(error, LockError::Lost { .. }) && !guard.is_held());
+    assert_matches!(error, LockError::Lost { .. });
+    assert!(!guard.is_held());
 }
 
 #[test]
@@ -508,7 +509,8 @@ fn closures_run_under_the_lock_and_their_try_forms_do_not_wait() {
     assert!(locks.run("k", is_held).unwrap() && is_free(&other, "k"));
     assert!(locks.try_run("k", is_held).unwrap() && is_free(&other, "k"));
     let failed = locks.try_with("k", |_| lock_core::LockKey::new(""));
-    assert!(matches!(failed, Err(LockError::Invalid { .. })) && is_free(&other, "k"));
+    assert_matches!(failed, Err(LockError::Invalid { .. }));
+    assert!(is_free(&other, "k"));
 
     let _guard = other.lock("k").acquire().unwrap();
     let refused = locks.try_run("k", |_| panic!("has run"));

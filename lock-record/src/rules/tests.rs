@@ -1,5 +1,7 @@
 //! Tests what the conformance suite cannot see: which steps write, and which waiters they wake.
 
+use std::assert_matches;
+
 use lock_core::backend::{LockKey, UNLIMITED};
 
 use super::*;
@@ -33,7 +35,8 @@ fn the_leading_waiters_that_fit_are_woken_together() {
     assert_eq!(woken(&released), ["1", "2"]);
     // The writer at place 3 keeps a later reader out.
     let late = attempt(&mut state, "late", UNLIMITED, false);
-    assert!(matches!(late.answer, Attempt::Busy(_)) && !late.is_changed);
+    assert_matches!(late.answer, Attempt::Busy(_));
+    assert!(!late.is_changed);
     assert_eq!(woken(&state.leave(&[Place::new("3")])), ["1", "2", "4"]);
     assert!(!state.leave(&[Place::new("3")]).is_changed);
 }

@@ -37,7 +37,8 @@ async fn any_error_after_the_signal_cancels_the_run_and_gives_its_start_back() {
     let awaits = async |guard: &PeriodGuard| {
         let start = Moment::now();
         let error = guard.stopped().await;
-        assert!(matches!(error, LockError::Stopped { .. }) && start.elapsed() > MINUTE / 2);
+        assert_matches!(error, LockError::Stopped { .. });
+        assert!(start.elapsed() > MINUTE / 2);
         sleep(MINUTE).await;
         assert!(guard.is_held());
         Err("an error of its own".to_owned())

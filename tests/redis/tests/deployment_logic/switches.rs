@@ -1,5 +1,7 @@
 //! Sentinels that disagree, and a switch of the primary while the old one still accepts writes.
 
+use std::assert_matches;
+
 use lock_testkit::tcp_proxy::TcpProxy;
 
 use crate::setups::sentinel::{monitor, start};
@@ -142,7 +144,8 @@ impl Disagreement {
         let (key, mine) = (key("k"), owner());
         let answer = attempt(client, &key, &mine).await;
         assert!(!exists(&self.old, "k"), "the client follows the minority");
-        assert!(matches!(answer?, Attempt::Granted(_)) && exists(&self.new, "k"));
+        assert_matches!(answer?, Attempt::Granted(_));
+        assert!(exists(&self.new, "k"));
         assert_eq!(client.release(&key, &mine).await?, Ownership::Held);
         Ok(())
     }
