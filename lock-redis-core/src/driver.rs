@@ -5,6 +5,8 @@
 //! used only as trait objects, so this crate is compiled once for all libraries. That costs one
 //! allocation for each request.
 
+use std::panic::RefUnwindSafe;
+
 use async_trait::async_trait;
 use futures_util::stream::BoxStream;
 
@@ -16,7 +18,7 @@ use crate::reply::{Replies, Reply};
 /// [`Endpoint`] does not cover. It only opens connections to individual servers, because this crate
 /// handles Sentinel and cluster itself.
 #[async_trait]
-pub trait Client: Send + Sync + 'static {
+pub trait Client: Send + Sync + RefUnwindSafe + 'static {
     /// The feature of `fencelock` that enables this library, for error messages.
     fn feature(&self) -> &'static str;
 
