@@ -60,6 +60,7 @@ async fn a_holder_whose_marker_was_denied_once_still_reports_a_restart() {
     sleep(SECOND).await;
     server.restart_empty();
     is_paused(&pausing_at(server.url()), &prefixed("k")).await;
+    eventually("the reclaim", async || exists(&server, "lock:held")).await;
     guard.release().await.unwrap();
 }
 
