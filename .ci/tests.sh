@@ -47,7 +47,7 @@ tests() { scripts/test --gate --exclude={lock-core,conformance} --except="$slow_
 core_doctests() { scripts/test --only=lock-core --doc; }
 
 # The first tests ran a part of these, on the servers of the system.
-core_and_suite() { scripts/test --gate --only=lock-core/it,conformance; }
+core_and_suite() { scripts/test --gate --only=lock-core,conformance; }
 
 # slow PROGRAMS: those that `tests` leaves out.
 slow() { scripts/test --gate --only="$1"; }
